@@ -74,6 +74,23 @@ MAX_TOPIC_PATTERN = 1_024
 MAX_OFFSET_METADATA_BYTES = 4_096
 """Of UTF-8, as in Kafka."""
 
+# --- transactions ---
+
+MAX_TRANSACTIONAL_ID = 249
+"""Characters."""
+
+MAX_PRODUCER_EPOCH = 2**31 - 1
+"""Only a marker has this epoch: the next transaction gets a new producer id."""
+
+MAX_TRANSACTION_PARTITIONS = 10_000
+"""Partitions that one transaction writes to."""
+
+MAX_TRANSACTION_GROUPS = 100
+"""Groups for which one transaction commits offsets."""
+
+MAX_TRANSACTION_OFFSETS_BYTES = 512 * KIB
+"""The offsets that one transaction commits for one group, with their metadata: they are one record."""
+
 # --- segments ---
 
 MAX_SEGMENT_BYTES = GIB

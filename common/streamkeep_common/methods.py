@@ -9,6 +9,7 @@ from streamkeep_proto.v1 import groups_pb2 as groups
 from streamkeep_proto.v1 import raft_pb2 as raft
 from streamkeep_proto.v1 import replication_pb2 as replication
 from streamkeep_proto.v1 import settings_pb2 as settings
+from streamkeep_proto.v1 import transactions_pb2 as transactions
 
 BROKER_SERVICE = "streamkeep.v1.BrokerService"
 METADATA_SERVICE = "streamkeep.v1.MetadataService"
@@ -17,6 +18,7 @@ SESSION_SERVICE = "streamkeep.v1.SessionService"
 RAFT_SERVICE = "streamkeep.v1.RaftService"
 QUORUM_SERVICE = "streamkeep.v1.QuorumService"
 GROUP_SERVICE = "streamkeep.v1.GroupService"
+TRANSACTION_SERVICE = "streamkeep.v1.TransactionService"
 REPLICATION_SERVICE = "streamkeep.v1.ReplicationService"
 SETTINGS_SERVICE = "streamkeep.v1.SettingsService"
 
@@ -112,6 +114,11 @@ FIND_GROUP_HOSTS = UnaryMethod(
     coordinator.FindGroupHostsRequest,
     coordinator.FindGroupHostsResponse,
 )
+FIND_TRANSACTION_HOSTS = UnaryMethod(
+    f"/{ADMIN_SERVICE}/FindTransactionHosts",
+    coordinator.FindTransactionHostsRequest,
+    coordinator.FindTransactionHostsResponse,
+)
 
 # --- SessionService ---
 SESSION = StreamMethod(f"/{SESSION_SERVICE}/Session", coordinator.SessionRequest, coordinator.SessionResponse)
@@ -149,6 +156,48 @@ DESCRIBE_GROUPS = UnaryMethod(
 )
 DELETE_GROUPS = UnaryMethod(
     f"/{GROUP_SERVICE}/DeleteGroups", groups.DeleteGroupsRequest, groups.DeleteGroupsResponse
+)
+
+# --- TransactionService ---
+INIT_TRANSACTIONS = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/InitTransactions",
+    transactions.InitTransactionsRequest,
+    transactions.InitTransactionsResponse,
+)
+STAGE_OFFSETS = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/StageOffsets",
+    transactions.StageOffsetsRequest,
+    transactions.StageOffsetsResponse,
+)
+END_TRANSACTION = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/EndTransaction",
+    transactions.EndTransactionRequest,
+    transactions.EndTransactionResponse,
+)
+ADD_TO_TRANSACTION = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/AddToTransaction",
+    transactions.AddToTransactionRequest,
+    transactions.AddToTransactionResponse,
+)
+WRITE_MARKERS = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/WriteMarkers",
+    transactions.WriteMarkersRequest,
+    transactions.WriteMarkersResponse,
+)
+ABORT_TRANSACTION = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/AbortTransaction",
+    transactions.AbortTransactionRequest,
+    transactions.AbortTransactionResponse,
+)
+LIST_TRANSACTIONS = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/ListTransactions",
+    transactions.ListTransactionsRequest,
+    transactions.ListTransactionsResponse,
+)
+DESCRIBE_TRANSACTION = UnaryMethod(
+    f"/{TRANSACTION_SERVICE}/DescribeTransaction",
+    transactions.DescribeTransactionRequest,
+    transactions.DescribeTransactionResponse,
 )
 
 # --- ReplicationService ---

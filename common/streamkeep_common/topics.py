@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from streamkeep_common.errors import InvalidTopicNameError
-from streamkeep_common.limits import MAX_TOPIC_NAME
+from streamkeep_common.errors import InvalidRequestError, InvalidTopicNameError
+from streamkeep_common.limits import MAX_TOPIC_NAME, MAX_TRANSACTIONAL_ID
 from streamkeep_common.partitioning import murmur2
 
 INTERNAL_PREFIX = "__"
@@ -17,8 +17,11 @@ OFFSETS_TOPIC = "__consumer_offsets"
 OFFSETS_PARTITIONS = 50
 """For ever: a group's partition follows from its name."""
 
-INTERNAL_TOPICS = (OFFSETS_TOPIC,)
-"""Names that the cluster keeps for itself from the level on at which there are groups."""
+TRANSACTIONS_TOPIC = "__transaction_state"
+"""Where the hosts of transactional ids keep the state of their transactions."""
+
+TRANSACTIONS_PARTITIONS = 16
+"""It can never change, because the partition of a transactional id is computed from it."""
 
 _ALLOWED = re.compile(r"[a-zA-Z0-9._-]+")
 
@@ -44,3 +47,14 @@ def is_internal(name: str) -> bool:
 def partition_of_group(group: str) -> int:
     """The partition of `__consumer_offsets` whose leader is the group's host."""
     return (murmur2(group.encode()) & 0x7FFFFFFF) % OFFSETS_PARTITIONS
+
+
+def partition_of_transactional_id(transactional_id: str) -> int:
+    """The partition of `__transaction_state` whose leader is the id's host. InvalidRequestError if the id is
+    not allowed."""
+    if not 1 <= len(transactional_id) <= MAX_TRANSACTIONAL_ID or not transactional_id.isprintable():
+        raise InvalidRequestError(
+            f"a transactional id has 1 to {MAX_TRANSACTIONAL_ID} printable characters, "
+            f"not {transactional_id[:40]!r}"
+        )
+    return (murmur2(transactional_id.encode()) & 0x7FFFFFFF) % TRANSACTIONS_PARTITIONS

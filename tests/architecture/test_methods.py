@@ -12,9 +12,10 @@ from streamkeep_proto.v1 import (
     raft_pb2,
     replication_pb2,
     settings_pb2,
+    transactions_pb2,
 )
 
-PROTOS = (broker_pb2, coordinator_pb2, groups_pb2, raft_pb2, replication_pb2, settings_pb2)
+PROTOS = (broker_pb2, coordinator_pb2, groups_pb2, raft_pb2, replication_pb2, settings_pb2, transactions_pb2)
 FILES: list[FileDescriptor] = [proto.DESCRIPTOR for proto in PROTOS]
 
 

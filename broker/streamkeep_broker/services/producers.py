@@ -49,11 +49,12 @@ class ProducersService:
     async def init_producer(self, _request: InitProducerRequest, _call: CallInfo) -> InitProducerResponse:
         """A new producer id, epoch 0."""
         try:
-            return InitProducerResponse(producer_id=await self._next_id(), producer_epoch=0)
+            return InitProducerResponse(producer_id=await self.next_id(), producer_epoch=0)
         except StreamkeepError as error:
             return InitProducerResponse(error=to_proto(error))
 
-    async def _next_id(self) -> int:
+    async def next_id(self) -> int:
+        """A producer id that nobody has had."""
         async with self._allocating:  # so that concurrent callers take one block, not many
             block = self._block or await self._allocate_block()
             self._block = block[1:]

@@ -10,11 +10,12 @@ from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from streamkeep_common.errors import UnsupportedFeatureError
+from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.metadata_pb2 import DESCRIPTOR, MetadataRecord
 
 MIN_FEATURE_LEVEL = 3
 """A metadata log may begin at a lower one, and has been raised since."""
-MAX_FEATURE_LEVEL = 4
+MAX_FEATURE_LEVEL = 5
 
 COMPACTION_FEATURE_LEVEL = 4
 """From this level on a topic may keep the last value of each key: an older broker would delete by age."""
@@ -25,9 +26,16 @@ GROUPS_FEATURE_LEVEL = 4
 LISTENERS_FEATURE_LEVEL = 4
 """From this level on brokers and coordinators have several listeners, each with an address of its own."""
 
+TRANSACTIONS_FEATURE_LEVEL = 5
+"""From this level on logs hold transactions: an older broker would serve their aborted records."""
+
+INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
+"""The names that the cluster keeps for itself, each from its level on."""
+
 FEATURE_LEVELS = {
     MIN_FEATURE_LEVEL: "topics with several replicas that move; brokers that are drained and removed",
     GROUPS_FEATURE_LEVEL: "consumer groups; compacted topics; several listeners a server",
+    TRANSACTIONS_FEATURE_LEVEL: "transactions",
 }
 """What each level that this build knows brings, for people."""
 

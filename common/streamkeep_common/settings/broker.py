@@ -138,6 +138,18 @@ BROKER_SETTINGS = SettingsTable(
             "Offsets of a group that has had no members for so long are forgotten. Default 7 days.",
         ),
         (
+            "transaction_max_timeout_ms",
+            duration(1_000, _DAY_MS),
+            str(15 * _MINUTE_MS),
+            "The longest transaction timeout that a producer may ask for. Default 15 minutes.",
+        ),
+        (
+            "transactional_id_expiration_ms",
+            duration(_MINUTE_MS, 10 * 365 * _DAY_MS),
+            str(7 * _DAY_MS),
+            "A transactional id that has had no transaction for so long is forgotten. Default 7 days.",
+        ),
+        (
             "replica_lag_ms",
             duration(500, 10 * _MINUTE_MS),
             "3000",
@@ -220,6 +232,8 @@ class BrokerSettings:
     group_session_timeout_ms: int
     group_grace_ms: int
     offset_retention_ms: int
+    transaction_max_timeout_ms: int
+    transactional_id_expiration_ms: int
     replica_lag_ms: int
     replication_window_bytes: int
     replication_catch_up_rate_bytes: int

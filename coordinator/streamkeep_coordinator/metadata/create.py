@@ -13,7 +13,7 @@ from streamkeep_common.errors import (
     InvalidRequestError,
     TopicExistsError,
 )
-from streamkeep_common.image import GROUPS_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage, TopicImage
 from streamkeep_common.limits import (
     ID_BYTES,
     MAX_PARTITIONS_PER_TOPIC,
@@ -21,7 +21,7 @@ from streamkeep_common.limits import (
     TOPIC_ID_PREFIX_BYTES,
 )
 from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_common.topics import INTERNAL_TOPICS, check_topic_name
+from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import find_topic
 from streamkeep_coordinator.metadata.limits import (
@@ -87,7 +87,7 @@ def add_partitions(image: ClusterImage, request: AddPartitionsRequest) -> Decisi
 
 def _create(draft: Draft, new: NewTopic, chosen_id: bytes, defaults: TopicDefaults) -> TopicOutcome:
     check_topic_name(new.name)
-    if new.name in INTERNAL_TOPICS and draft.image.feature_level >= GROUPS_FEATURE_LEVEL:
+    if new.name in INTERNAL_TOPIC_LEVELS and draft.image.feature_level >= INTERNAL_TOPIC_LEVELS[new.name]:
         raise InternalTopicError(f"the name {new.name} is the cluster's own")
     return create_topic(draft, new, chosen_id, defaults)
 

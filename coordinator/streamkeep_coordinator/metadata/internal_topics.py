@@ -3,10 +3,15 @@ replicas."""
 
 from __future__ import annotations
 
-from streamkeep_common.image import GROUPS_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, ClusterImage, TopicImage
 from streamkeep_common.limits import MIB
 from streamkeep_common.settings import COMPACT
-from streamkeep_common.topics import INTERNAL_TOPICS, OFFSETS_PARTITIONS, OFFSETS_TOPIC
+from streamkeep_common.topics import (
+    OFFSETS_PARTITIONS,
+    OFFSETS_TOPIC,
+    TRANSACTIONS_PARTITIONS,
+    TRANSACTIONS_TOPIC,
+)
 from streamkeep_coordinator.metadata.create import TopicDefaults, create_topic
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.placement import candidates
@@ -23,15 +28,21 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 INTERNAL_REPLICAS = 3
 """Fewer brokers: as many as there are, and more when more join."""
 
+_PARTITIONS = {OFFSETS_TOPIC: OFFSETS_PARTITIONS, TRANSACTIONS_TOPIC: TRANSACTIONS_PARTITIONS}
+_NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transaction"}
+_SEGMENT_BYTES = {OFFSETS_TOPIC: 100 * MIB, TRANSACTIONS_TOPIC: MIB}
+"""A new host replays the active segment, which is never compacted, while commits wait."""
 
-def create_offsets_topic(image: ClusterImage, *, chosen_id: bytes, defaults: TopicDefaults) -> Decision[None]:
-    """The topic in which hosts of groups keep their state; nothing if it is there. UnsupportedFeatureError
-    below the level of groups."""
+
+def create_internal_topic(
+    image: ClusterImage, *, name: str, chosen_id: bytes, defaults: TopicDefaults
+) -> Decision[None]:
+    """Nothing if it is there. UnsupportedFeatureError below the feature level that it belongs to."""
+    check_level(image, INTERNAL_TOPIC_LEVELS[name], _NEEDED_BY[name])
     draft = Draft(image)
-    if image.topic(OFFSETS_TOPIC) is None:
-        check_level(image, GROUPS_FEATURE_LEVEL, "a consumer group")
-        settings = {CLEANUP_POLICY: COMPACT, "segment_bytes": str(100 * MIB)}
-        new = NewTopic(name=OFFSETS_TOPIC, partitions=OFFSETS_PARTITIONS, settings=settings)
+    if image.topic(name) is None:
+        settings = {CLEANUP_POLICY: COMPACT, "segment_bytes": str(_SEGMENT_BYTES[name])}
+        new = NewTopic(name=name, partitions=_PARTITIONS[name], settings=settings)
         create_topic(draft, new, chosen_id, defaults, internal=True)
     return draft.decide(None)
 
@@ -39,7 +50,7 @@ def create_offsets_topic(image: ClusterImage, *, chosen_id: bytes, defaults: Top
 def lacking_replicas(image: ClusterImage) -> TopicImage | None:
     """An internal topic that can have more replicas now, None if there is none."""
     wanted = min(INTERNAL_REPLICAS, len(candidates(image)))
-    for name in INTERNAL_TOPICS:
+    for name in INTERNAL_TOPIC_LEVELS:
         topic = image.topic(name)
         if topic is not None and topic.internal and topic.replication_factor < wanted:
             return topic

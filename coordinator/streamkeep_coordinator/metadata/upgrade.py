@@ -7,11 +7,10 @@ from typing import NamedTuple
 
 from streamkeep_common.errors import TopicExistsError, UnsupportedFeatureError
 from streamkeep_common.image import (
-    GROUPS_FEATURE_LEVEL,
+    INTERNAL_TOPIC_LEVELS,
     MAX_FEATURE_LEVEL,
     ClusterImage,
 )
-from streamkeep_common.topics import INTERNAL_TOPICS
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_proto.v1.coordinator_pb2 import UpgradeFeaturesRequest, UpgradeFeaturesResponse
 from streamkeep_proto.v1.metadata_pb2 import FeatureLevelRecord, MetadataRecord
@@ -70,11 +69,10 @@ def _check(image: ClusterImage, level: int) -> None:
         raise UnsupportedFeatureError(
             f"the cluster works at feature level {image.feature_level}, and there is no way back to {level}"
         )
-    if image.feature_level < GROUPS_FEATURE_LEVEL <= level:
-        taken = [name for name in INTERNAL_TOPICS if image.topic(name) is not None]
-        if taken:
+    for name, since in INTERNAL_TOPIC_LEVELS.items():
+        if image.feature_level < since <= level and image.topic(name) is not None:
             raise TopicExistsError(
-                f"from level {GROUPS_FEATURE_LEVEL} on the cluster keeps its own state in {taken[0]}, "
+                f"from level {since} on the cluster keeps its own state in {name}, "
                 f"and a topic of yours is called so: copy what you need of it elsewhere and delete it first"
             )
     for process in processes(image):

@@ -22,6 +22,7 @@ from streamkeep_common.methods import (
     DESCRIBE_CLUSTER,
     DESCRIBE_TOPICS,
     FIND_GROUP_HOSTS,
+    FIND_TRANSACTION_HOSTS,
     LIST_TOPICS,
     UPGRADE_FEATURES,
 )
@@ -44,7 +45,7 @@ from streamkeep_coordinator.services.describe import (
     topic_listing,
     topics_by_name,
 )
-from streamkeep_coordinator.services.group_hosts import GroupHostsService
+from streamkeep_coordinator.services.hosts import HostsService
 from streamkeep_coordinator.services.placement import PlacementService
 from streamkeep_coordinator.services.reads import Reads
 from streamkeep_coordinator.services.requests import check_topics
@@ -115,9 +116,9 @@ class AdminService:
         }
         unary |= PlacementService(self._controller, self._active_tasks).handlers()
         unary |= SettingsAndFeaturesService(self._reads, self._describer, self._defaults).handlers()
-        unary[FIND_GROUP_HOSTS] = GroupHostsService(
-            self._controller, self._reads, self._rng, self._defaults
-        ).find
+        hosts = HostsService(self._controller, self._reads, self._rng, self._defaults)
+        unary[FIND_GROUP_HOSTS] = hosts.find_groups
+        unary[FIND_TRANSACTION_HOSTS] = hosts.find_transactions
         return Service(ADMIN_SERVICE, unary, {})
 
     async def create_topics(self, request: CreateTopicsRequest, _info: CallInfo) -> CreateTopicsResponse:

@@ -1307,6 +1307,98 @@ class GroupHost(_message.Message):
 Global___GroupHost: _TypeAlias = GroupHost  # noqa: Y015
 
 @_typing.final
+class FindTransactionHostsRequest(_message.Message):
+    """Transactional ids whose hosts are wanted."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TRANSACTIONAL_IDS_FIELD_NUMBER: _builtins.int
+    EXISTING_ONLY_FIELD_NUMBER: _builtins.int
+    existing_only: _builtins.bool
+    """Do not make the topic. Without it the answer has no hosts."""
+    @_builtins.property
+    def transactional_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """They need not exist."""
+
+    def __init__(
+        self,
+        *,
+        transactional_ids: _abc.Iterable[_builtins.str] | None = ...,
+        existing_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["existing_only", b"existing_only", "transactional_ids", b"transactional_ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindTransactionHostsRequest: _TypeAlias = FindTransactionHostsRequest  # noqa: Y015
+
+@_typing.final
+class FindTransactionHostsResponse(_message.Message):
+    """Where the transactional ids are kept."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    HOSTS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """As in FindGroupHostsResponse; UNSUPPORTED_FEATURE below feature level 5."""
+
+    @_builtins.property
+    def hosts(self) -> _containers.RepeatedCompositeFieldContainer[Global___TransactionHost]:
+        """In the request's order."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        hosts: _abc.Iterable[Global___TransactionHost] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "hosts", b"hosts"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindTransactionHostsResponse: _TypeAlias = FindTransactionHostsResponse  # noqa: Y015
+
+@_typing.final
+class TransactionHost(_message.Message):
+    """The host of one transactional id: the leader of its partition of `__transaction_state`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    LEADER_FIELD_NUMBER: _builtins.int
+    transactional_id: _builtins.str
+    """The id."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """LEADER_NOT_AVAILABLE, or INVALID_REQUEST for an id that is not allowed; else absent."""
+
+    @_builtins.property
+    def leader(self) -> _errors_pb2.LeaderHint:
+        """Who leads the partition."""
+
+    def __init__(
+        self,
+        *,
+        transactional_id: _builtins.str = ...,
+        error: _errors_pb2.Error | None = ...,
+        leader: _errors_pb2.LeaderHint | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "leader", b"leader"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "leader", b"leader", "transactional_id", b"transactional_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TransactionHost: _TypeAlias = TransactionHost  # noqa: Y015
+
+@_typing.final
 class DescribeFeaturesRequest(_message.Message):
     """Asks for everything."""
 

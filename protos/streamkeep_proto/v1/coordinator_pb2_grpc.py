@@ -231,6 +231,11 @@ class AdminServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindGroupHostsRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindGroupHostsResponse.FromString,
                 _registered_method=True)
+        self.FindTransactionHosts = channel.unary_unary(
+                '/streamkeep.v1.AdminService/FindTransactionHosts',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsResponse.FromString,
+                _registered_method=True)
 
 
 class AdminServiceServicer:
@@ -343,6 +348,13 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindTransactionHosts(self, request, context):
+        """The brokers that keep transactional ids. Makes the topic in which they keep them, when it is first needed.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AdminServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -420,6 +432,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.FindGroupHosts,
                     request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindGroupHostsRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindGroupHostsResponse.SerializeToString,
+            ),
+            'FindTransactionHosts': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindTransactionHosts,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -829,6 +846,33 @@ class AdminService:
             '/streamkeep.v1.AdminService/FindGroupHosts',
             streamkeep__proto_dot_v1_dot_coordinator__pb2.FindGroupHostsRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_coordinator__pb2.FindGroupHostsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindTransactionHosts(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.AdminService/FindTransactionHosts',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsResponse.FromString,
             options,
             channel_credentials,
             insecure,

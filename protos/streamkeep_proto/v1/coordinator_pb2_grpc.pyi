@@ -111,6 +111,8 @@ class AdminServiceStub:
     """Forgets a broker that is fenced and has no replicas."""
     FindGroupHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]
     """The brokers that keep consumer groups. Makes the topic in which they keep them, when it is first needed."""
+    FindTransactionHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]
+    """The brokers that keep transactional ids. Makes the topic in which they keep them, when it is first needed."""
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
@@ -149,6 +151,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Forgets a broker that is fenced and has no replicas."""
     FindGroupHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindGroupHostsRequest, _coordinator_pb2.FindGroupHostsResponse]  # type: ignore[assignment]
     """The brokers that keep consumer groups. Makes the topic in which they keep them, when it is first needed."""
+    FindTransactionHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]  # type: ignore[assignment]
+    """The brokers that keep transactional ids. Makes the topic in which they keep them, when it is first needed."""
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served to users. What changes something is done by the active coordinator, others answer NOT_ACTIVE; what only
@@ -274,6 +278,14 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.FindGroupHostsResponse, _abc.Awaitable[_coordinator_pb2.FindGroupHostsResponse]]:
         """The brokers that keep consumer groups. Makes the topic in which they keep them, when it is first needed."""
+
+    @_abc_1.abstractmethod
+    def FindTransactionHosts(
+        self,
+        request: _coordinator_pb2.FindTransactionHostsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.FindTransactionHostsResponse, _abc.Awaitable[_coordinator_pb2.FindTransactionHostsResponse]]:
+        """The brokers that keep transactional ids. Makes the topic in which they keep them, when it is first needed."""
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -12,7 +12,8 @@ SHUTTING_DOWN, TIMED_OUT, UNAVAILABLE, NOT_LEADER, FENCED_LEADER_EPOCH, UNKNOWN_
 LEADER_NOT_AVAILABLE, NOT_ENOUGH_REPLICAS, NOT_ENOUGH_REPLICAS_AFTER_APPEND, STALE_PARTITION_EPOCH,
 INELIGIBLE_REPLICA, REPLICA_NOT_AVAILABLE, REASSIGNMENT_IN_PROGRESS, ELIGIBLE_LEADERS_NOT_AVAILABLE,
 CORRUPT_BATCH, OUT_OF_ORDER_SEQUENCE, OFFSET_NOT_AVAILABLE, GROUP_LOADING, DISK_FULL, STORAGE_FAILED,
-DISK_STALLED, NOT_ACTIVE, NO_QUORUM and NOT_INITIALIZED.
+DISK_STALLED, TRANSACTION_HOST_UNAVAILABLE, UNSTABLE_OFFSETS, CONCURRENT_TRANSACTIONS,
+NOT_ACTIVE, NO_QUORUM and NOT_INITIALIZED.
 
 From a broker UNKNOWN_TOPIC and UNKNOWN_PARTITION may only mean that it has not heard of the topic yet: a
 client that knows better from a coordinator tries again. docs/clients.md says what to do for each code.
@@ -163,6 +164,20 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     """The log directory failed and is offline."""
     DISK_STALLED: _ErrorCode.ValueType  # 82
     """Flushes of the log directory take too long."""
+    TRANSACTION_HOST_UNAVAILABLE: _ErrorCode.ValueType  # 85
+    """--- transactions ---
+    The host of the transactional id cannot be reached, or is reading its state.
+    """
+    TRANSACTION_ABORTED: _ErrorCode.ValueType  # 86
+    """The transaction was aborted; the message says why. Its producer can end it and begin another."""
+    INVALID_TRANSACTION_STATE: _ErrorCode.ValueType  # 87
+    """The request does not fit the state of the transaction, or belongs to an older one."""
+    UNKNOWN_TRANSACTIONAL_ID: _ErrorCode.ValueType  # 88
+    """No producer has initialized this transactional id, or it has expired."""
+    UNSTABLE_OFFSETS: _ErrorCode.ValueType  # 89
+    """A transaction that has not ended holds offsets of the group for these partitions."""
+    CONCURRENT_TRANSACTIONS: _ErrorCode.ValueType  # 90
+    """The producer's previous transaction still lacks a marker."""
     NOT_ACTIVE: _ErrorCode.ValueType  # 100
     """--- cluster ---
     This coordinator is not the active one; active_address says who is, if known.
@@ -203,6 +218,8 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     """A consumer's serializer cannot read a record's key or value; the message names the offset."""
     RECORD_ENCODE: _ErrorCode.ValueType  # 205
     """A producer's serializer cannot write a record's key or value; nothing of the record was buffered."""
+    TRANSACTION_OUTCOME_UNKNOWN: _ErrorCode.ValueType  # 206
+    """A commit was sent and not answered: the transaction is either committed or aborted."""
 
 class ErrorCode(_ErrorCode, metaclass=_ErrorCodeEnumTypeWrapper):
     """What went wrong. Codes 1-99 speak of items, 100-199 of the cluster, from 200 on of the client itself."""
@@ -332,6 +349,20 @@ STORAGE_FAILED: ErrorCode.ValueType  # 81
 """The log directory failed and is offline."""
 DISK_STALLED: ErrorCode.ValueType  # 82
 """Flushes of the log directory take too long."""
+TRANSACTION_HOST_UNAVAILABLE: ErrorCode.ValueType  # 85
+"""--- transactions ---
+The host of the transactional id cannot be reached, or is reading its state.
+"""
+TRANSACTION_ABORTED: ErrorCode.ValueType  # 86
+"""The transaction was aborted; the message says why. Its producer can end it and begin another."""
+INVALID_TRANSACTION_STATE: ErrorCode.ValueType  # 87
+"""The request does not fit the state of the transaction, or belongs to an older one."""
+UNKNOWN_TRANSACTIONAL_ID: ErrorCode.ValueType  # 88
+"""No producer has initialized this transactional id, or it has expired."""
+UNSTABLE_OFFSETS: ErrorCode.ValueType  # 89
+"""A transaction that has not ended holds offsets of the group for these partitions."""
+CONCURRENT_TRANSACTIONS: ErrorCode.ValueType  # 90
+"""The producer's previous transaction still lacks a marker."""
 NOT_ACTIVE: ErrorCode.ValueType  # 100
 """--- cluster ---
 This coordinator is not the active one; active_address says who is, if known.
@@ -372,6 +403,8 @@ RECORD_DECODE: ErrorCode.ValueType  # 204
 """A consumer's serializer cannot read a record's key or value; the message names the offset."""
 RECORD_ENCODE: ErrorCode.ValueType  # 205
 """A producer's serializer cannot write a record's key or value; nothing of the record was buffered."""
+TRANSACTION_OUTCOME_UNKNOWN: ErrorCode.ValueType  # 206
+"""A commit was sent and not answered: the transaction is either committed or aborted."""
 Global___ErrorCode: _TypeAlias = ErrorCode  # noqa: Y015
 
 @_typing.final

@@ -38,6 +38,7 @@ class GroupRecordKey(_message.Message):
     MEMBER_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
+    PRODUCER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def group(self) -> Global___GroupKey:
         """A group as a whole."""
@@ -54,6 +55,10 @@ class GroupRecordKey(_message.Message):
     def offset(self) -> Global___OffsetKey:
         """How far a group is in a partition."""
 
+    @_builtins.property
+    def producer(self) -> Global___GroupProducerKey:
+        """A transactional producer that commits for a group; from feature level 5 on."""
+
     def __init__(
         self,
         *,
@@ -61,12 +66,13 @@ class GroupRecordKey(_message.Message):
         member: Global___MemberKey | None = ...,
         assignment: Global___MemberKey | None = ...,
         offset: Global___OffsetKey | None = ...,
+        producer: Global___GroupProducerKey | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "group", b"group", "key", b"key", "member", b"member", "offset", b"offset", "producer", b"producer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_key: _TypeAlias = _typing.Literal["group", "member", "assignment", "offset"]  # noqa: Y015
+    _WhichOneofReturnType_key: _TypeAlias = _typing.Literal["group", "member", "assignment", "offset", "producer"]  # noqa: Y015
     _WhichOneofArgType_key: _TypeAlias = _typing.Literal["key", b"key"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_key) -> _WhichOneofReturnType_key | None: ...
 
@@ -82,6 +88,7 @@ class GroupRecordValue(_message.Message):
     CONSUMER_MEMBER_FIELD_NUMBER: _builtins.int
     ASSIGNMENT_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
+    PRODUCER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def group(self) -> Global___GroupRecord:
         """With `group`."""
@@ -98,6 +105,10 @@ class GroupRecordValue(_message.Message):
     def offset(self) -> Global___OffsetRecord:
         """With `offset`."""
 
+    @_builtins.property
+    def producer(self) -> Global___GroupProducerRecord:
+        """With `producer`."""
+
     def __init__(
         self,
         *,
@@ -105,12 +116,13 @@ class GroupRecordValue(_message.Message):
         consumer_member: Global___ConsumerMemberRecord | None = ...,
         assignment: Global___MemberAssignmentRecord | None = ...,
         offset: Global___OffsetRecord | None = ...,
+        producer: Global___GroupProducerRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "value", b"value"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "value", b"value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment", b"assignment", "consumer_member", b"consumer_member", "group", b"group", "offset", b"offset", "producer", b"producer", "value", b"value"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_value: _TypeAlias = _typing.Literal["group", "consumer_member", "assignment", "offset"]  # noqa: Y015
+    _WhichOneofReturnType_value: _TypeAlias = _typing.Literal["group", "consumer_member", "assignment", "offset", "producer"]  # noqa: Y015
     _WhichOneofArgType_value: _TypeAlias = _typing.Literal["value", b"value"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_value) -> _WhichOneofReturnType_value | None: ...
 
@@ -387,3 +399,79 @@ class OffsetRecord(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___OffsetRecord: _TypeAlias = OffsetRecord  # noqa: Y015
+
+@_typing.final
+class GroupProducerKey(_message.Message):
+    """A transactional producer that commits for a group."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    GROUP_FIELD_NUMBER: _builtins.int
+    PRODUCER_ID_FIELD_NUMBER: _builtins.int
+    group: _builtins.str
+    """Name of the group."""
+    producer_id: _builtins.int
+    """As in its batches."""
+    def __init__(
+        self,
+        *,
+        group: _builtins.str = ...,
+        producer_id: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "producer_id", b"producer_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupProducerKey: _TypeAlias = GroupProducerKey  # noqa: Y015
+
+@_typing.final
+class GroupProducerRecord(_message.Message):
+    """What a group knows of a transactional producer. A marker replaces it with one that has the marker's epoch and no
+    pending offsets; a commit marker writes those offsets as ordinary records first.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
+    INCARNATION_ID_FIELD_NUMBER: _builtins.int
+    PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
+    MEMBER_ID_FIELD_NUMBER: _builtins.int
+    MEMBER_EPOCH_FIELD_NUMBER: _builtins.int
+    PENDING_FIELD_NUMBER: _builtins.int
+    UPDATED_MS_FIELD_NUMBER: _builtins.int
+    transactional_id: _builtins.str
+    """Empty if only a marker has arrived."""
+    incarnation_id: _builtins.bytes
+    """16 bytes, as in InitTransactionsRequest."""
+    producer_epoch: _builtins.int
+    """Offsets of a lower epoch are refused."""
+    member_id: _builtins.str
+    """The member whose removal aborts the producer's open transaction; empty = none."""
+    member_epoch: _builtins.int
+    """The member's epoch when it read the records."""
+    updated_ms: _builtins.int
+    """When this record was written, ms since 1970-01-01 UTC."""
+    @_builtins.property
+    def pending(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.TopicOffsets]:
+        """The offsets of the transaction with `producer_epoch`, until its marker arrives."""
+
+    def __init__(
+        self,
+        *,
+        transactional_id: _builtins.str = ...,
+        incarnation_id: _builtins.bytes = ...,
+        producer_epoch: _builtins.int = ...,
+        member_id: _builtins.str = ...,
+        member_epoch: _builtins.int = ...,
+        pending: _abc.Iterable[_groups_pb2.TopicOffsets] | None = ...,
+        updated_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["incarnation_id", b"incarnation_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "pending", b"pending", "producer_epoch", b"producer_epoch", "transactional_id", b"transactional_id", "updated_ms", b"updated_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GroupProducerRecord: _TypeAlias = GroupProducerRecord  # noqa: Y015

@@ -849,6 +849,11 @@ class FetchOffsetsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUPS_FIELD_NUMBER: _builtins.int
+    REQUIRE_STABLE_FIELD_NUMBER: _builtins.int
+    require_stable: _builtins.bool
+    """Answer UNSTABLE_OFFSETS while a transaction holds offsets for any of the partitions. A consumer that is going to
+    read from the offsets sets it.
+    """
     @_builtins.property
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupPartitions]:
         """Each once."""
@@ -857,10 +862,11 @@ class FetchOffsetsRequest(_message.Message):
         self,
         *,
         groups: _abc.Iterable[Global___GroupPartitions] | None = ...,
+        require_stable: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "require_stable", b"require_stable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -931,7 +937,7 @@ class GroupOffsets(_message.Message):
     """Name of the group."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
-        """NOT_LEADER, GROUP_LOADING; UNKNOWN_GROUP; else absent."""
+        """NOT_LEADER, GROUP_LOADING; UNKNOWN_GROUP; UNSTABLE_OFFSETS; else absent."""
 
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicOffsets]:
@@ -1173,6 +1179,7 @@ class GroupInfo(_message.Message):
     DEPARTURES_FIELD_NUMBER: _builtins.int
     MISSING_TOPICS_FIELD_NUMBER: _builtins.int
     IDLE_PATTERNS_FIELD_NUMBER: _builtins.int
+    PENDING_TRANSACTIONS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """Name of the group."""
     state: Global___GroupState.ValueType
@@ -1205,6 +1212,10 @@ class GroupInfo(_message.Message):
     def idle_patterns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Patterns of members that no topic matches."""
 
+    @_builtins.property
+    def pending_transactions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Transactional ids whose transactions must end before partitions can go to another member."""
+
     def __init__(
         self,
         *,
@@ -1219,10 +1230,11 @@ class GroupInfo(_message.Message):
         departures: _abc.Iterable[Global___Departure] | None = ...,
         missing_topics: _abc.Iterable[_builtins.str] | None = ...,
         idle_patterns: _abc.Iterable[_builtins.str] | None = ...,
+        pending_transactions: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "departures", b"departures", "error", b"error", "group", b"group", "group_epoch", b"group_epoch", "idle_patterns", b"idle_patterns", "members", b"members", "missing_topics", b"missing_topics", "protocol_type", b"protocol_type", "state", b"state"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignment_epoch", b"assignment_epoch", "assignor", b"assignor", "departures", b"departures", "error", b"error", "group", b"group", "group_epoch", b"group_epoch", "idle_patterns", b"idle_patterns", "members", b"members", "missing_topics", b"missing_topics", "pending_transactions", b"pending_transactions", "protocol_type", b"protocol_type", "state", b"state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -15,7 +15,7 @@ from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_
 from streamkeep_coordinator.metadata.create import TopicDefaults, add_partitions, create_topics
 from streamkeep_coordinator.metadata.internal_topics import (
     add_replicas,
-    create_offsets_topic,
+    create_internal_topic,
     lacking_replicas,
 )
 from streamkeep_coordinator.metadata.upgrade import upgrade_features
@@ -62,7 +62,9 @@ def carry_out(image: ClusterImage, decision: Decision[Any]) -> ClusterImage:
 
 
 def with_offsets_topic(image: ClusterImage) -> ClusterImage:
-    return carry_out(image, create_offsets_topic(image, chosen_id=b"i" * 16, defaults=TopicDefaults()))
+    return carry_out(
+        image, create_internal_topic(image, name=OFFSETS_TOPIC, chosen_id=b"i" * 16, defaults=TopicDefaults())
+    )
 
 
 def create(image: ClusterImage, name: str) -> Decision[Any]:
