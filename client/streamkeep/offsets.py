@@ -16,11 +16,14 @@ from streamkeep_proto.v1.broker_pb2 import (
     EARLIEST,
     LATEST,
     MAX_TIMESTAMP,
+    READ_COMMITTED,
+    READ_UNCOMMITTED,
     DeletedRecords,
     DeleteRecordsPartition,
     DeleteRecordsRequest,
     DescribeProducersRequest,
     DescribeProducersResponse,
+    IsolationLevel,
     ListedOffset,
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -37,20 +40,37 @@ OffsetQuestion = Literal["earliest", "latest", "max_timestamp"] | AtTime
 """The log start; the high watermark, which is the next offset to become readable; the first record with the
 greatest timestamp; or the first at or after a time."""
 
+Isolation = Literal["read_committed", "read_uncommitted"]
+"""Whether a reader stops at the last stable offset and drops aborted records, or reads everything up to the
+high watermark."""
+
+_LEVELS = {"read_committed": READ_COMMITTED, "read_uncommitted": READ_UNCOMMITTED}
 _POSITIONS = {"earliest": EARLIEST, "latest": LATEST, "max_timestamp": MAX_TIMESTAMP}
 
 
+def isolation_level(isolation: Isolation) -> IsolationLevel.ValueType:
+    """The level as requests name it. ValueError if there is no such level."""
+    if isolation not in _LEVELS:
+        raise ValueError(f"isolation is read_committed or read_uncommitted, not {isolation!r}")
+    return _LEVELS[isolation]
+
+
 async def list_offsets(
-    client: Client, questions: Mapping[TopicPartition, OffsetQuestion], *, timeout_s: float
+    client: Client,
+    questions: Mapping[TopicPartition, OffsetQuestion],
+    *,
+    timeout_s: float,
+    isolation: Isolation = "read_uncommitted",
 ) -> dict[TopicPartition, ListedOffset | StreamkeepError]:
     """The offset of each partition, or why there is none; see `ask_leaders`.
 
     ValueError for what is no question.
     """
     questions = {each: _checked(question) for each, question in questions.items()}
+    level = isolation_level(isolation)
 
     async def ask(address: str, asked: list[Asked[OffsetQuestion]], call_s: float) -> Sequence[ListedOffset]:
-        request = ListOffsetsRequest(partitions=map(_listed, asked))
+        request = ListOffsetsRequest(partitions=map(_listed, asked), isolation=level)
         return (await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)).offsets
 
     return await ask_leaders(client, questions, ask, timeout_s=timeout_s)
@@ -76,7 +96,7 @@ async def delete_records(
 
 
 async def describe_producers(
-    client: Client, topic_partition: TopicPartition, *, timeout_s: float
+    client: Client, topic_partition: TopicPartition, *, timeout_s: float, open_transactions_only: bool = False
 ) -> DescribeProducersResponse | StreamkeepError:
     """Who has written to a partition, or why its leader does not tell; see `ask_leaders`."""
 
@@ -88,6 +108,7 @@ async def describe_producers(
             topic_id=item.topic_id,
             partition=item.topic_partition.partition,
             leader_epoch=item.leader_epoch,
+            open_transactions_only=open_transactions_only,
         )
         return [await client.call_broker(address, DESCRIBE_PRODUCERS, request, timeout_s=call_s)]
 

@@ -4,7 +4,7 @@
 00000000000000000100.index          where frames stand, once the segment is sealed (see `segment_files`)
 00000000000000000100.index.open     the same, as long as it is not
 00000000000000000100.timeindex      which timestamps stand where
-00000000000000000100.snapshot       producer states as of that offset
+00000000000000000100.snapshot       producers and transactions as of that offset
 00000000000000000100.start          says, by being there, that the log may begin at that offset
 leader-epochs                       where each leader epoch begins
 compaction                          how far the log was compacted (see `compaction.extent`)

@@ -86,7 +86,7 @@ class LogScan:
         start = self._files.number_of(recovery_point)
         if not (self._states.read_epochs() and self._epochs_reach(start)):
             start = 0
-        while not self._states.read_snapshot(self._files.bases[start]) and start > 0:
+        while not self._states.read_snapshot(self._files.bases[start], self._files.bases) and start > 0:
             start -= 1
         return start
 
@@ -102,7 +102,7 @@ class LogScan:
             self._drop_segments(number)
             return False
         if self.segments and not self._findings.defects:
-            self._states.keep_snapshot(bases[number])
+            self._states.keep_snapshot(bases[number], segment_base=bases[number - 1])
         segment = self._files.unread_segment(number)
         segment.index = SegmentIndex.empty(segment.base_offset)
         self.segments.append(segment)

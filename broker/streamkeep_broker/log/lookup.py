@@ -1,7 +1,7 @@
 """Finds records by their timestamps, to the record: the indexes name a segment and a place to begin, headers
 name the batch, and that one batch is decoded.
 
-Only readable records count: from the log start up to the last stable offset.
+Only readable records count: from the log start up to the high watermark or the last stable offset.
 """
 
 from __future__ import annotations

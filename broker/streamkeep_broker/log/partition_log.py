@@ -106,6 +106,8 @@ class PartitionLog(WritableLog):
         self._is_extent_unsaved = False
         self._failure = ""
         self._refused = ""
+        self.transactions.replicated(self.high_watermark)
+        self._forget_aborted()
 
     # --- high watermark and log start ---
 
@@ -115,6 +117,7 @@ class PartitionLog(WritableLog):
         if offset <= self.high_watermark:
             return False
         self.high_watermark = offset
+        self.producers.transactions.replicated(offset)
         return True
 
     def delete_records(self, before_offset: int) -> None:
@@ -153,12 +156,17 @@ class PartitionLog(WritableLog):
             return []
         removed = self._segments.remove_first(count, self.producers)
         self._raise_log_start(self._segments.all[0].base_offset)
+        self._forget_aborted()
         return removed
 
     def _raise_log_start(self, offset: int) -> None:
         if offset > self.log_start_offset:
             self.log_start_offset = offset
             self.leader_epochs.forget_before(offset)
+
+    def _forget_aborted(self) -> None:
+        """Drop the index entries of aborted transactions whose records are in no segment any more."""
+        self.transactions.aborted.forget_before(max(self.segments[0].base_offset, self.compacted.cleaned_end))
 
     # --- flushing ---
 
@@ -229,6 +237,7 @@ class PartitionLog(WritableLog):
         """It was compacted so far, and that is written down; what was appended meanwhile counts, too."""
         self._is_extent_unsaved = extent.dropped_end < self.compacted.dropped_end
         self.compacted = Extent(extent.cleaned_end, max(extent.dropped_end, self.compacted.dropped_end))
+        self._forget_aborted()
 
     def _save_extent(self) -> None:
         """With the frames that tell of it: they are from a leader that has dropped tombstones."""
@@ -266,6 +275,7 @@ class PartitionLog(WritableLog):
         high_watermark = self.high_watermark
         self._take(recovered)
         self.high_watermark = max(self.log_start_offset, min(high_watermark, self.acknowledged_end))
+        self.transactions.replicated(self.high_watermark)
 
     # --- closing ---
 

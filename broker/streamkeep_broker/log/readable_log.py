@@ -19,8 +19,10 @@ from streamkeep_broker.log.producer_states import ProducerStates
 from streamkeep_broker.log.read import LogReader, LogSlice, ReadCursor
 from streamkeep_broker.log.segment import Defect, Segment
 from streamkeep_broker.log.segments import Segments
+from streamkeep_broker.log.transaction_states import TransactionStates
 from streamkeep_common.errors import CorruptLogError, OffsetOutOfRangeError, StorageFailedError
 from streamkeep_common.records.frame import unpack_header
+from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.seams import Disk
 from streamkeep_common.settings import TopicSettings
 
@@ -97,9 +99,14 @@ class ReadableLog:
 
     @property
     def last_stable_offset(self) -> int:
-        """Where readers stop: the first record of an undecided transaction. There are no transactions yet, so
-        it is the high watermark."""
-        return self.high_watermark
+        """Where read-committed readers stop: at the first record of the earliest undecided transaction, or at
+        the log start if that has overtaken it."""
+        return max(self.log_start_offset, self.transactions.stable_end(self.high_watermark))
+
+    @property
+    def transactions(self) -> TransactionStates:
+        """The open and aborted transactions in the log."""
+        return self.producers.transactions
 
     @property
     def acknowledged_end(self) -> int:
@@ -170,19 +177,33 @@ class ReadableLog:
             ),
         )
 
-    async def find_timestamp(self, timestamp_ms: int) -> FoundOffset | None:
-        """The first readable record, in offset order, with that timestamp or a later one.
+    async def read_with_aborted(
+        self, offset: int, *, max_bytes: int, end_offset: int, cursor: ReadCursor | None = None
+    ) -> tuple[LogSlice, AbortedRanges]:
+        """As `read`, and the aborted transactions that overlap the slice."""
+        while True:
+            aborted = self.transactions.aborted
+            forgotten_end = aborted.forgotten_end
+            piece = await self.read(offset, max_bytes=max_bytes, end_offset=end_offset, cursor=cursor)
+            # If compaction or retention removed entries during the read, the slice may have their records.
+            if aborted.forgotten_end <= max(offset, forgotten_end):
+                return piece, aborted.overlapping(offset, piece.next_offset) if aborted else ()
+
+    async def find_timestamp(self, timestamp_ms: int, *, committed: bool = False) -> FoundOffset | None:
+        """The first readable record, in offset order, with that timestamp or a later one. With `committed`
+        the search stops at the last stable offset.
 
         Raises CorruptLogError; StorageFailedError if what it searched was removed meanwhile.
         """
         return await self._while_files_go(
-            self.log_start_offset, lambda: find_timestamp(self._reader, self._view(), timestamp_ms)
+            self.log_start_offset,
+            lambda: find_timestamp(self._reader, self._view(committed=committed), timestamp_ms),
         )
 
-    async def find_max_timestamp(self) -> FoundOffset | None:
+    async def find_max_timestamp(self, *, committed: bool = False) -> FoundOffset | None:
         """The first readable record with the greatest timestamp. Raises as `find_timestamp`."""
         return await self._while_files_go(
-            self.log_start_offset, lambda: find_max_timestamp(self._reader, self._view())
+            self.log_start_offset, lambda: find_max_timestamp(self._reader, self._view(committed=committed))
         )
 
     async def run(self, work: Callable[[], T]) -> T:
@@ -216,12 +237,12 @@ class ReadableLog:
                 f"offset {offset} of {self.name} is outside {self.log_start_offset} to {self.log_end_offset}"
             )
 
-    def _view(self) -> LogView:
+    def _view(self, *, committed: bool) -> LogView:
         return LogView(
             self._disk,
             tuple(self._segments.all),
             self.log_start_offset,
-            self.last_stable_offset,
+            self.last_stable_offset if committed else self.high_watermark,
             self.settings.index_interval_bytes,
         )
 

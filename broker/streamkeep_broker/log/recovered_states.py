@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from streamkeep_broker.log.files import (
@@ -16,6 +17,7 @@ from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
 from streamkeep_broker.log.producer_snapshot import BrokenSnapshotError, decode_snapshot, encode_snapshot
 from streamkeep_broker.log.producer_states import ProducerStates
 from streamkeep_broker.log.segment_index import SegmentEnd
+from streamkeep_broker.log.snapshot_chain import SnapshotChain
 from streamkeep_common.records.frame import FrameHeader
 from streamkeep_common.seams import Disk
 
@@ -27,6 +29,7 @@ class RecoveredStates:
         self._disk = disk
         self._directory = directory
         self._notes = notes
+        self._snapshots = SnapshotChain(disk, directory)
         self._producers_offset = 0
         self._epochs_file_is_whole = True
         self.epochs = LeaderEpochs()
@@ -77,13 +80,14 @@ class RecoveredStates:
             file.sync()
             file.close()
 
-    def read_snapshot(self, offset: int) -> bool:
-        """False if there is no good snapshot of that offset; then no producer is known as of it."""
+    def read_snapshot(self, offset: int, bases: Sequence[int]) -> bool:
+        """False if there is no good snapshot of that offset; then no producer is known as of it. `bases`
+        are those of the log's segments."""
         path = offset_path(self._directory, offset, SNAPSHOT_SUFFIX)
         self.producers = ProducerStates()
         self._producers_offset = offset
         try:
-            self.producers = decode_snapshot(read_beside(self._disk, path), offset)
+            self.producers = self._snapshots.load(offset, bases)
         except FileNotFoundError:
             return False
         except (BrokenSnapshotError, UnreadableFileError) as error:
@@ -91,14 +95,14 @@ class RecoveredStates:
             return False
         return True
 
-    def keep_snapshot(self, offset: int) -> None:
+    def keep_snapshot(self, offset: int, *, segment_base: int) -> None:
         """All frames below `offset`, where a segment begins, were taken in: let a snapshot say so.
         Once retention has removed the segments before, nothing else tells of their producers."""
         path = offset_path(self._directory, offset, SNAPSHOT_SUFFIX)
         try:
             decode_snapshot(read_beside(self._disk, path), offset)
         except (FileNotFoundError, BrokenSnapshotError, UnreadableFileError):
-            self._disk.write_file(path, encode_snapshot(self.producers, offset))
+            self._disk.write_file(path, encode_snapshot(self.producers, offset, segment_base=segment_base))
 
     def take_in(self, header: FrameHeader) -> None:
         """The next frame of the log."""

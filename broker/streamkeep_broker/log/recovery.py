@@ -142,7 +142,7 @@ class _Recovery:
         self._flushed_end = base_offset
         self._names_unsynced = True
         self._states.read_epochs()
-        self._states.read_snapshot(base_offset)
+        self._states.read_snapshot(base_offset, [base_offset])
 
     def load(self) -> bool:
         """After a clean stop: the last segment's index, epochs and producers as they were written.
@@ -163,7 +163,7 @@ class _Recovery:
         has_epochs = self._states.read_epochs() and self._epochs_reach(last_end)
         if end == 0:
             return self._floor == 0
-        if not (end >= self._floor and has_epochs and self._states.read_snapshot(end)):
+        if not (end >= self._floor and has_epochs and self._states.read_snapshot(end, self._files.bases)):
             return False
         if not len(last.index.offsets) or has_index(self._disk, last):
             self._closed_offset = end

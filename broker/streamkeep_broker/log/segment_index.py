@@ -37,7 +37,7 @@ class SegmentIndex:
         self.offsets = offsets
         self.times = times
         self.first_timestamp_ms = NO_TIMESTAMP
-        """Greatest timestamp of the first frame; -1 in an empty segment, and where nobody needs it."""
+        """Greatest timestamp of the first frame with records; -1 if there is none or nobody needs it."""
         self.largest_timestamp_ms, self.largest_timestamp_offset = times.last
         self._unindexed_bytes = 0
 
@@ -58,7 +58,7 @@ class SegmentIndex:
             self.mark(base_offset, position)
         self._unindexed_bytes += frame_bytes
         if timestamp_ms > self.largest_timestamp_ms:
-            if self.first_timestamp_ms == NO_TIMESTAMP and position == 0:
+            if self.first_timestamp_ms == NO_TIMESTAMP:
                 self.first_timestamp_ms = timestamp_ms
             self.largest_timestamp_ms = timestamp_ms
             self.largest_timestamp_offset = base_offset
@@ -84,9 +84,9 @@ class SegmentIndex:
         next_offset, position = self.offsets.last
         leader_epoch = 0
         if position and segment_bytes:
-            first = walk.frame(0)
-            _check_offset(first, self.offsets.base_offset)
-            self.first_timestamp_ms = first.header.largest_timestamp_ms
+            _check_offset(walk.frame(0), self.offsets.base_offset)
+            timed = (each.header.largest_timestamp_ms for each in walk.frames(0) if each.header.record_count)
+            self.first_timestamp_ms = next(timed, NO_TIMESTAMP)
         for frame in walk.frames(position):
             header = frame.header
             _check_offset(frame, next_offset)

@@ -136,7 +136,7 @@ class Segments:
         assert index is not None
         due = (
             size > settings.segment_bytes
-            or timestamp_ms - index.first_timestamp_ms > settings.segment_ms
+            or NO_TIMESTAMP < index.first_timestamp_ms < timestamp_ms - settings.segment_ms
             or active.next_offset + last_offset_delta - active.base_offset > MAX_RELATIVE_OFFSET
         )
         if not due or (self._was_committed and not self._unsealed):
@@ -207,7 +207,10 @@ class Segments:
 
     def _write_snapshot(self, producers: ProducerStates, offset: int) -> None:
         path = offset_path(self._directory, offset, SNAPSHOT_SUFFIX)
-        write_unsynced(self._files, path, encode_snapshot(producers, offset), self.unsynced)
+        base = next((each.base_offset for each in reversed(self.all) if each.base_offset < offset), offset)
+        write_unsynced(
+            self._files, path, encode_snapshot(producers, offset, segment_base=base), self.unsynced
+        )
         self._snapshot_offset = offset
 
     # --- compaction ---

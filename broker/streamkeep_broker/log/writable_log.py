@@ -14,7 +14,14 @@ from streamkeep_broker.log.readable_log import ReadableLog
 from streamkeep_broker.log.recent_frames import RecentFrames
 from streamkeep_broker.log.segment import Segment
 from streamkeep_common.errors import InvalidBatchError, StorageFailedError
-from streamkeep_common.records.frame import FRAME_HEADER_BYTES, TOMBSTONES_DROPPED, FrameHeader, stamp
+from streamkeep_common.records.frame import (
+    FRAME_HEADER_BYTES,
+    TOMBSTONES_DROPPED,
+    TRANSACTIONAL,
+    FrameHeader,
+    stamp,
+    unpack_header,
+)
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 
@@ -46,7 +53,7 @@ class WritableLog(ReadableLog):
         defects, StorageFailedError after a failed write could not be cut off.
         """
         self._check_takes_appends()
-        log_append_time = self.settings.timestamp_type == "append"
+        log_append_time = self.settings.timestamp_type == "append" and batch.record_count > 0
         timestamp_ms = now_ms if log_append_time else batch.max_timestamp_ms
         last_offset_delta = batch.last_offset_delta
         if self._segments.must_roll(
@@ -68,7 +75,9 @@ class WritableLog(ReadableLog):
         )
         self.leader_epochs.assign(leader_epoch, base_offset)
         self._write(header + payload, next_offset, timestamp_ms)
-        if batch.producer_id:  # what a broker writes itself has none
+        if batch.attributes & TRANSACTIONAL:
+            self.producers.take_in(unpack_header(header))
+        elif batch.producer_id:  # what a broker writes itself has none
             self.producers.record(
                 batch.producer_id,
                 batch.producer_epoch,

@@ -22,9 +22,9 @@ from typing import Protocol
 
 from streamkeep_broker.log.read import ReadCursor
 from streamkeep_broker.replication.leadership import Leadership
+from streamkeep_broker.replication.own_appends import AwaitedAppend
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
-from streamkeep_broker.replication.pending_appends import PendingAppend
 from streamkeep_broker.replication.read_failures import read_failure
 from streamkeep_broker.streams import AutoResetEvent, cancel, run_watched
 from streamkeep_common.errors import NotLeaderError, StreamkeepError
@@ -98,7 +98,7 @@ class InternalTopic:
         future gives the offset of the first when the high watermark has passed all, in the order of calls
         too. If it fails the records may stand in the log all the same; whoever leads next replays them then.
         """
-        pending = _PendingRecords(asyncio.get_running_loop().create_future())
+        pending = AwaitedAppend()
         led = self._led.get(partition)
         if led is None or led.leader_epoch != leader_epoch:
             raise NotLeaderError(
@@ -184,21 +184,3 @@ class _Led:
 
     def image_changed(self) -> None:
         """Nothing of it is needed here."""
-
-
-class _PendingRecords(PendingAppend):
-    """What was appended, until it is below the high watermark."""
-
-    __slots__ = ("stored",)
-
-    def __init__(self, stored: asyncio.Future[int]) -> None:
-        super().__init__()
-        self.stored = stored
-
-    def done(self) -> None:
-        if self.stored.done():
-            return  # whoever waited for it was cancelled
-        if self.error is None:
-            self.stored.set_result(self.base_offset)
-        else:
-            self.stored.set_exception(self.error)

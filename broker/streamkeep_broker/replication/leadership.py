@@ -29,7 +29,7 @@ from streamkeep_common.errors import (
     StreamkeepError,
 )
 from streamkeep_common.image import BrokerImage, PartitionImage
-from streamkeep_common.records import check_produced_batch
+from streamkeep_common.records import TRANSACTIONAL, check_produced_batch
 from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.coordinator_pb2 import InSyncMember
 from streamkeep_proto.v1.records_pb2 import RecordBatch
@@ -172,8 +172,12 @@ class Leadership:
         return self._find_stored(batch)
 
     def _find_stored(self, batch: RecordBatch) -> Duplicate | None:
-        """Raises as `ProducerStates.check`."""
-        return self._log.producers.check(
+        """Raises as `ProducerStates.check` and `check_transaction`."""
+        producers = self._log.producers
+        if producers.transactions.open:
+            transactional = bool(batch.attributes & TRANSACTIONAL)
+            producers.check_transaction(batch.producer_id, batch.producer_epoch, transactional=transactional)
+        return producers.check(
             batch.producer_id, batch.producer_epoch, batch.base_sequence, batch.record_count
         )
 

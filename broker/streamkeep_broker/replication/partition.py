@@ -107,7 +107,7 @@ class Partition:
 
     @property
     def last_stable_offset(self) -> int:
-        """Up to which readers get records."""
+        """Up to which read-committed readers get records."""
         return self.log.last_stable_offset
 
     @property
@@ -243,18 +243,20 @@ class Partition:
         try:
             leadership = self.check_leads(leader_epoch)
             if not is_own:
-                self._check_clients_may_write()
+                self.check_clients_may_write()
         except StreamkeepError as error:
-            pending.refuse(error)
-            self._refuse(pending)
+            self.refuse(pending, error)
         else:
             leadership.append(batch, payload, pending, is_own=is_own)
 
-    def _check_clients_may_write(self) -> None:
+    def check_clients_may_write(self) -> None:
+        """Raise InternalTopicError if only brokers write here."""
         if self.is_internal:
             raise InternalTopicError(f"clients cannot write to {self.name}")
 
-    def _refuse(self, pending: PendingAppend) -> None:
+    def refuse(self, pending: PendingAppend, error: StreamkeepError) -> None:
+        """Answer `pending` with an error, after the batches that came before it."""
+        pending.refuse(error)
         if self.leadership is not None:
             self.leadership.wait(pending, 0)
         else:
@@ -345,7 +347,7 @@ class Partition:
 
         Raises OffsetOutOfRangeError past the high watermark, InternalTopicError where it is not the clients'.
         """
-        self._check_clients_may_write()
+        self.check_clients_may_write()
         log = self.log
         target = log.high_watermark if before_offset == -1 else before_offset
         if not 0 <= target <= log.high_watermark:

@@ -3,7 +3,19 @@
 from __future__ import annotations
 
 from streamkeep_broker.log.partition_log import PartitionLog
-from streamkeep_common.errors import OffsetNotAvailableError, OffsetOutOfRangeError, UnknownLeaderEpochError
+from streamkeep_common.errors import (
+    InvalidRequestError,
+    OffsetNotAvailableError,
+    OffsetOutOfRangeError,
+    UnknownLeaderEpochError,
+)
+from streamkeep_proto.v1.broker_pb2 import IsolationLevel
+
+
+def check_isolation(isolation: int) -> None:
+    """Raise InvalidRequestError for an unknown level, which must not pass for read-uncommitted."""
+    if isolation not in IsolationLevel.values():
+        raise InvalidRequestError(f"there is no isolation level {isolation}")
 
 
 def check_position(log: PartitionLog, offset: int, last_read_epoch: int, *, leader_epoch: int) -> None:

@@ -1,4 +1,4 @@
-"""The fetch stream: slices of the log pushed as the last stable offset moves, within the credit given.
+"""The fetch stream: slices of the log pushed as they become readable, within the credit given.
 
 One task takes the client's requests, one reads slices and sends them, in the order that `fetch_session`
 decides. A client that does not read blocks only its own writing task, which then holds a single response.
@@ -13,6 +13,7 @@ from typing import Protocol
 from streamkeep_broker.log.read import LogSlice, ReadCursor
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
+from streamkeep_broker.replication.positions import check_isolation
 from streamkeep_broker.replication.read_failures import read_failure
 from streamkeep_broker.services.fetch_session import MAX_SUBSCRIPTIONS, FetchSession, Subscription
 from streamkeep_broker.services.limits import CLIENT_HEARTBEAT_S, SLICES_AT_ONCE
@@ -20,8 +21,15 @@ from streamkeep_broker.services.slice_response import RESPONSE_BYTES, ResponseBu
 from streamkeep_broker.services.stream_service import StreamService, send_in_time
 from streamkeep_broker.streams import AutoResetEvent, run_halves
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
+from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.seams import Clock, RpcError, ServerStream, Status
-from streamkeep_proto.v1.broker_pb2 import FetchedPartition, FetchRequest, FetchResponse, FetchStart
+from streamkeep_proto.v1.broker_pb2 import (
+    READ_COMMITTED,
+    FetchedPartition,
+    FetchRequest,
+    FetchResponse,
+    FetchStart,
+)
 
 STARTS_AT_ONCE = 20
 """Subscriptions started before other tasks get a turn: logs of a new topic may have to be created first."""
@@ -66,18 +74,20 @@ class FetchService(StreamService):
 class FetchReader:
     """A subscription as the partition's `Reader`: passes events on, and keeps the position in the files."""
 
-    __slots__ = ("cursor", "partition", "rack", "stream", "subscription_id")
+    __slots__ = ("cursor", "is_committed", "partition", "rack", "stream", "subscription_id")
 
-    def __init__(self, stream: FetchStream, subscription_id: int, partition: Partition, rack: str) -> None:
+    def __init__(self, stream: FetchStream, start: FetchStart, partition: Partition) -> None:
         self.stream = stream
-        self.subscription_id = subscription_id
+        self.subscription_id = start.subscription
         self.partition = partition
-        self.rack = rack
+        self.rack = start.rack
+        self.is_committed = start.isolation == READ_COMMITTED
         self.cursor = ReadCursor()
 
     @property
-    def last_stable_offset(self) -> int:
-        return self.partition.last_stable_offset
+    def end_offset(self) -> int:
+        log = self.partition.log
+        return log.last_stable_offset if self.is_committed else log.high_watermark
 
     def moved(self) -> None:
         self.stream.moved(self.subscription_id)
@@ -173,13 +183,14 @@ class FetchStream:
         if start.credit_bytes < 0 or start.offset < 0:
             raise InvalidRequestError("offset and credit are never negative")
         try:
+            check_isolation(start.isolation)
             partition = self._service.partitions.find(start.topic_id, start.partition)
             partition.check_serves(start.leader_epoch, from_follower=start.from_follower)
             partition.check_position(start.offset, start.last_read_epoch)
         except StreamkeepError as error:
             self.end(start.subscription, error)
             return
-        reader = FetchReader(self, start.subscription, partition, start.rack)
+        reader = FetchReader(self, start, partition)
         partition.add_reader(reader)
         self._session.start(
             start.subscription, reader, next_offset=start.offset, credit_bytes=start.credit_bytes
@@ -235,9 +246,9 @@ class FetchStream:
         """Fill the response from the subscriptions whose turn it is."""
         sent_bytes = follower_bytes = turns = 0
         while response.room_bytes > 0 and (subscription := self._session.take()) is not None:
-            slice_ = await self._read_slice(subscription, response.room_bytes)
-            if slice_ is not None and slice_.data and subscription.active:
-                response.add(_header(subscription, slice_.next_offset), slice_.data)
+            slice_, aborted = await self._read_slice(subscription, response.room_bytes)
+            if slice_.data and subscription.active:
+                response.add(_header(subscription, slice_.next_offset, aborted), slice_.data)
                 self._session.sent(subscription, len(slice_.data), slice_.next_offset)
                 sent_bytes += len(slice_.data)
                 follower_bytes += 0 if subscription.source.partition.leads else len(slice_.data)
@@ -251,20 +262,22 @@ class FetchStream:
         if follower_bytes:
             self._service.observer.fetched_from_follower(follower_bytes)
 
-    async def _read_slice(self, subscription: Subscription[FetchReader], room_bytes: int) -> LogSlice | None:
+    async def _read_slice(
+        self, subscription: Subscription[FetchReader], room_bytes: int
+    ) -> tuple[LogSlice, AbortedRanges]:
         reader = subscription.source
         log = reader.partition.log
         try:
-            return await log.read(
+            return await log.read_with_aborted(
                 subscription.next_offset,
                 max_bytes=min(room_bytes, subscription.credit_bytes, RESPONSE_BYTES),
-                end_offset=reader.last_stable_offset,
+                end_offset=reader.end_offset,
                 cursor=reader.cursor,
             )
         except (StreamkeepError, OSError) as error:
             if subscription.active:
                 self.end(subscription.id, read_failure(reader.partition, error))
-            return None
+            return LogSlice(b"", subscription.next_offset), ()
 
     def _add_news(self, response: ResponseBuilder) -> None:
         """Send moved watermarks that no data carries, at most once a heartbeat."""
@@ -276,9 +289,11 @@ class FetchStream:
             response.add(_header(subscription))
 
 
-def _header(subscription: Subscription[FetchReader], next_offset: int = 0) -> FetchedPartition:
+def _header(
+    subscription: Subscription[FetchReader], next_offset: int = 0, aborted: AbortedRanges = ()
+) -> FetchedPartition:
     partition = subscription.source.partition
-    return FetchedPartition(
+    header = FetchedPartition(
         subscription=subscription.id,
         high_watermark=partition.high_watermark,
         log_start_offset=partition.log.log_start_offset,
@@ -286,3 +301,9 @@ def _header(subscription: Subscription[FetchReader], next_offset: int = 0) -> Fe
         leader_epoch=partition.leader_epoch,
         next_offset=next_offset,
     )
+    if subscription.source.is_committed:
+        for producer_id, first_offset, marker_offset in aborted:
+            header.aborted.add(
+                producer_id=producer_id, first_offset=first_offset, marker_offset=marker_offset
+            )
+    return header

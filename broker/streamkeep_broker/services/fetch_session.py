@@ -1,6 +1,6 @@
 """Which subscription a fetch stream reads next, within the client's credit. Pure: no I/O, no tasks, no time.
 
-A subscription is ready when it has credit and stands below its partition's last stable offset.
+A subscription is ready when it has credit and stands below the end that its isolation level allows.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ class Source(Protocol):
     """What the session looks at in a partition."""
 
     @property
-    def last_stable_offset(self) -> int: ...
+    def end_offset(self) -> int: ...
 
 
 S = TypeVar("S", bound=Source)
@@ -36,7 +36,7 @@ class Subscription(StreamSubscription, Generic[S]):
 
     @property
     def ready(self) -> bool:
-        return self.active and self.credit_bytes > 0 and self.next_offset < self.source.last_stable_offset
+        return self.active and self.credit_bytes > 0 and self.next_offset < self.source.end_offset
 
 
 class FetchSession(SubscriptionQueue[Subscription[S]]):

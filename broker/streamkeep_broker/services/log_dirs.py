@@ -47,4 +47,6 @@ def _replica(log: PartitionLog) -> LogDirReplica:
         flushed_end_offset=log.flushed_end_offset,
         log_end_offset=log.log_end_offset,
         compacted_end=log.compacted.cleaned_end,
+        last_stable_offset=log.last_stable_offset,
+        markers_end=log.transactions.markers_end,
     )

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 
 from streamkeep_broker.log.lookup import FoundOffset
+from streamkeep_broker.log.readable_log import ReadableLog
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
+from streamkeep_broker.replication.positions import check_isolation
 from streamkeep_broker.services.limits import MAX_PARTITIONS_PER_REQUEST
 from streamkeep_broker.services.record_deletion import delete
 from streamkeep_common.errors import (
@@ -16,12 +18,15 @@ from streamkeep_common.errors import (
     StreamkeepError,
     to_proto,
 )
+from streamkeep_common.records import unpack_header
 from streamkeep_common.seams import CallInfo, RpcError, Status
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
     EARLIEST,
+    ISOLATION_UNSPECIFIED,
     LATEST,
     MAX_TIMESTAMP,
+    READ_COMMITTED,
     DeleteRecordsRequest,
     DeleteRecordsResponse,
     ListedOffset,
@@ -45,7 +50,7 @@ class OffsetsService:
         _check_size(len(request.partitions))
         response = ListOffsetsResponse()
         for number, item in enumerate(request.partitions, start=1):
-            response.offsets.append(await self._list(item))
+            response.offsets.append(await self._list(item, request.isolation))
             if number % LISTED_AT_ONCE == 0:  # what is in memory is found without a wait: others have a turn
                 await asyncio.sleep(0)
         return response
@@ -56,14 +61,15 @@ class OffsetsService:
         deleted = await delete(self._partitions, request.partitions, timeout_ms=request.timeout_ms)
         return DeleteRecordsResponse(partitions=deleted)
 
-    async def _list(self, item: ListOffsetsPartition) -> ListedOffset:
+    async def _list(self, item: ListOffsetsPartition, isolation: int) -> ListedOffset:
         listed = ListedOffset(
             topic_id=item.topic_id, partition=item.partition, offset=_NO_RECORD, timestamp_ms=-1
         )
         try:
+            check_isolation(isolation)
             partition = self._partitions.find(item.topic_id, item.partition)
             partition.check_leads(item.leader_epoch)
-            found = await _find(partition, item)
+            found = await _find(partition, item, isolation)
         except StreamkeepError as error:
             listed.error.CopyFrom(to_proto(error))
         except OSError as error:
@@ -83,26 +89,41 @@ def _check_size(partitions: int) -> None:
         )
 
 
-async def _find(partition: Partition, item: ListOffsetsPartition) -> FoundOffset | None:
+async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int) -> FoundOffset | None:
     """The record asked for, or the position as a found offset without a timestamp; None = no such record."""
     log = partition.log
     if item.position == EARLIEST:
         return FoundOffset(log.log_start_offset, -1, log.leader_epochs.at(log.log_start_offset))
     partition.check_watermark_known()
+    committed = isolation == READ_COMMITTED
     if item.position == LATEST:
-        end_offset = log.last_stable_offset
+        end_offset = log.last_stable_offset if committed else log.high_watermark
+        if isolation == ISOLATION_UNSPECIFIED and end_offset <= log.transactions.markers_end:
+            end_offset = await _before_trailing_markers(log, end_offset)
         return FoundOffset(end_offset, -1, log.leader_epochs.at(end_offset - 1))
     if item.position == BY_TIMESTAMP:
-        found = await log.find_timestamp(item.timestamp_ms)
-        return found if found is not None and found.offset < log.last_stable_offset else None
+        found = await log.find_timestamp(item.timestamp_ms, committed=committed)
+        return found if found is not None and found.offset < log.high_watermark else None
     if item.position == MAX_TIMESTAMP:
-        return _readable(partition, await log.find_max_timestamp())
+        return _readable(partition, await log.find_max_timestamp(committed=committed))
     raise InvalidRequestError(f"there is no offset position {item.position}")
+
+
+async def _before_trailing_markers(log: ReadableLog, end_offset: int) -> int:
+    """The end of the last batch with records. Consumers of release 0.1.0 notice that they have reached an end
+    offset only when they hand out a record, and would wait forever for one that lies behind a marker."""
+    while end_offset > log.log_start_offset:
+        last = await log.read(end_offset - 1, max_bytes=1, end_offset=log.log_end_offset)
+        if not last.data or (header := unpack_header(last.data)).record_count:
+            break
+        end_offset = header.base_offset
+        await asyncio.sleep(0)
+    return max(end_offset, log.log_start_offset)
 
 
 def _readable(partition: Partition, found: FoundOffset | None) -> FoundOffset | None:
     """If the greatest timestamp is above what may be read, the greatest below is not known."""
-    if found is not None and found.offset >= partition.last_stable_offset:
+    if found is not None and found.offset >= partition.high_watermark:
         raise OffsetNotAvailableError(
             f"the record of {partition.name} with the greatest timestamp is not acknowledged yet"
         )

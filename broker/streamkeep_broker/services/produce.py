@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.pending_appends import PendingAppend
@@ -21,9 +21,10 @@ from streamkeep_broker.services.limits import (
     RESULT_BYTES,
 )
 from streamkeep_broker.services.stream_service import StreamService, send_in_time
+from streamkeep_broker.services.transactional_writes import TransactionalWrites, TransactionHosts
 from streamkeep_broker.streams import AutoResetEvent, run_halves
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
-from streamkeep_common.records import CODEC_MASK
+from streamkeep_common.records import CODEC_MASK, TRANSACTIONAL
 from streamkeep_common.seams import Clock, RpcError, ServerStream, Status
 from streamkeep_proto.v1.broker_pb2 import (
     PartitionBatch,
@@ -49,6 +50,7 @@ MANY_RECORDS = 20_000
 """A batch with more records may take long, as any compressed one may: all of them can have headers to
 check."""
 
+T = TypeVar("T")
 ProduceServerStream = ServerStream[ProduceRequest, ProduceResponse]
 
 
@@ -73,6 +75,7 @@ class ProduceService(StreamService):
         clock: Clock,
         unconfirmed: Callable[[], bool],
         observer: Observer,
+        hosts: TransactionHosts | None = None,
     ) -> None:
         super().__init__(observer.produce_streams)
         self.partitions = partitions
@@ -80,6 +83,7 @@ class ProduceService(StreamService):
         self.clock = clock
         self.unconfirmed = unconfirmed
         self.observer = observer
+        self.hosts = hosts
         self._long_ones = asyncio.Lock()
         self._busy_s = 0.0
 
@@ -87,7 +91,7 @@ class ProduceService(StreamService):
         """One client's stream, until it half-closes, goes away, or the broker stops."""
         await self.serve(ProduceStream(self, stream))
 
-    async def in_turn(self, append: Callable[[], int], *, queues: bool) -> tuple[int, float]:
+    async def in_turn(self, append: Callable[[], T], *, queues: bool) -> tuple[T, float]:
         """The result of `append`, and the seconds that it took. Appends that may take long run one after the
         other, with pauses between them: one of each stream in the same pass of the event loop would add up to
         seconds."""
@@ -96,7 +100,7 @@ class ProduceService(StreamService):
         async with self._long_ones:
             return await self._carry_out(append)
 
-    async def _carry_out(self, append: Callable[[], int]) -> tuple[int, float]:
+    async def _carry_out(self, append: Callable[[], T]) -> tuple[T, float]:
         began_s = self.clock.monotonic()
         appended = append()
         took_s = self.clock.monotonic() - began_s
@@ -143,6 +147,7 @@ class ProduceStream:
         self._reading = True
         self._abandoned = False
         self._quick_ones = 0
+        self._transactional = TransactionalWrites(service.hosts, partial(service.in_turn, queues=False))
 
     async def run(self) -> None:
         """Returns when the stream is over; pending results are dropped."""
@@ -150,6 +155,7 @@ class ProduceStream:
             await run_halves(self._read(), self._write())
         finally:
             self._abandoned = True
+            self._transactional.close()
             self._budget.close()
             self._answered.clear()
 
@@ -202,7 +208,7 @@ class ProduceStream:
         size_bytes = 0
         for item in batches:
             may_take_long = bool(item.batch.attributes & CODEC_MASK) or item.batch.record_count > MANY_RECORDS
-            append = partial(self._append, item, PendingResult(self, item, request_id, received_at))
+            append = partial(self._append, request, item, PendingResult(self, item, request_id, received_at))
             queues = may_take_long and self._quick_ones < QUICK_ONES
             appended_bytes, took_s = await self._service.in_turn(append, queues=queues)
             size_bytes += appended_bytes
@@ -210,7 +216,7 @@ class ProduceStream:
                 self._quick_ones = self._quick_ones + 1 if took_s < QUICK_S else 0
         self._service.observer.produced(len(batches), size_bytes)
 
-    def _append(self, item: PartitionBatch, pending: PendingResult) -> int:
+    def _append(self, request: ProduceRequest, item: PartitionBatch, pending: PendingResult) -> int:
         """Returns the bytes of the batch's records."""
         batch = item.batch
         payload = batch.records
@@ -225,7 +231,10 @@ class ProduceStream:
             pending.refuse(error)
             pending.done()
         else:
-            partition.append(batch, payload, leader_epoch=item.leader_epoch, pending=pending)
+            if batch.attributes & TRANSACTIONAL:
+                self._transactional.append(request.transactional_id, partition, item, payload, pending)
+            else:
+                partition.append(batch, payload, leader_epoch=item.leader_epoch, pending=pending)
         return len(payload)
 
     # --- writing ---

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from heapq import nlargest
 
 from streamkeep_broker.log.producer_states import ProducerState
+from streamkeep_broker.log.transaction_states import OpenTransaction
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_common.errors import StreamkeepError, to_proto
 from streamkeep_common.seams import CallInfo
@@ -69,18 +70,24 @@ class ProducersService:
             partition.check_leads(request.leader_epoch)
         except StreamkeepError as error:
             return DescribeProducersResponse(error=to_proto(error))
-        known = partition.log.producers.by_id
+        known, transactions = partition.log.producers.by_id, partition.log.transactions.open
+        if request.open_transactions_only:
+            known = {producer_id: known[producer_id] for producer_id in transactions}
         latest = nlargest(MAX_PRODUCERS, known.items(), key=lambda each: each[1].batches[-1].next_offset)
-        return DescribeProducersResponse(producers=map(_described, latest), total=len(known))
+        described = [_described(each, state, transactions.get(each)) for each, state in latest]
+        return DescribeProducersResponse(producers=described, total=len(known))
 
 
-def _described(producer: tuple[int, ProducerState]) -> ProducerInfo:
-    producer_id, state = producer
+def _described(producer_id: int, state: ProducerState, transaction: OpenTransaction | None) -> ProducerInfo:
     last = state.batches[-1]
-    return ProducerInfo(
+    info = ProducerInfo(
         producer_id=producer_id,
         producer_epoch=state.epoch,
         last_sequence=last.last_sequence,
         last_offset=last.next_offset - 1,
         last_append_time_ms=last.append_time_ms,
     )
+    if transaction is not None:
+        info.open_transaction.first_offset = transaction.first_offset
+        info.open_transaction.start_time_ms = transaction.start_time_ms
+    return info

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from streamkeep.admin.description import DescribingAdmin
 from streamkeep.admin.outcomes import Outcomes
-from streamkeep.offsets import OffsetQuestion, delete_records, describe_producers, list_offsets
+from streamkeep.offsets import Isolation, OffsetQuestion, delete_records, describe_producers, list_offsets
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition, topic_partition_of
 from streamkeep.user_values import offset_of
 from streamkeep_common.errors import StreamkeepError, raise_if_error
@@ -21,19 +21,26 @@ class RecordsAdmin(DescribingAdmin):
     # --- records ---
 
     async def list_offsets(
-        self, questions: Mapping[AnyTopicPartition, OffsetQuestion]
+        self,
+        questions: Mapping[AnyTopicPartition, OffsetQuestion],
+        *,
+        isolation: Isolation = "read_uncommitted",
     ) -> Outcomes[TopicPartition, ListedOffset]:
         """For each partition the offset asked for, or why there is no answer; -1 = there is no such record.
+
+        With `isolation="read_committed"`, "latest" is the last stable offset instead of the high watermark.
 
         After the election of a leader "latest" is OffsetNotAvailableError until it is known how far records
         were readable before (KIP-207): all the time while fewer replicas than `min_insync_replicas` are in
         sync.
         """
         named = {topic_partition_of(each): question for each, question in questions.items()}
-        return Outcomes(await list_offsets(self._client, named, timeout_s=self._timeout_s))
+        return Outcomes(
+            await list_offsets(self._client, named, timeout_s=self._timeout_s, isolation=isolation)
+        )
 
     async def list_topic_offsets(
-        self, topics: Iterable[str], question: OffsetQuestion
+        self, topics: Iterable[str], question: OffsetQuestion, *, isolation: Isolation = "read_uncommitted"
     ) -> Outcomes[TopicPartition, ListedOffset]:
         """As `list_offsets`, for every partition of these topics: `AtTime(...)` is where all of them stood
         then. Raises UnknownTopicError."""
@@ -46,7 +53,8 @@ class RecordsAdmin(DescribingAdmin):
                 TopicPartition(topic.name, each.partition): question
                 for topic in described
                 for each in topic.partitions
-            }
+            },
+            isolation=isolation,
         )
 
     async def delete_records(
@@ -66,14 +74,22 @@ class RecordsAdmin(DescribingAdmin):
         outcomes |= await delete_records(self._client, wanted, timeout_s=self._timeout_s)
         return Outcomes(outcomes)
 
-    async def describe_producers(self, topic: str, partition: int) -> DescribeProducersResponse:
+    async def describe_producers(
+        self, topic: str, partition: int, *, open_transactions_only: bool = False
+    ) -> DescribeProducersResponse:
         """Who has written to a partition, latest first, with the sequence and offset of their last record: as
         long as the partition remembers them (the brokers' `producer_expiration_ms`), the latest 10,000.
+        With `open_transactions_only`, only those that have an open transaction there.
 
         Raises UnknownTopicError or UnknownPartitionError.
         """
         topic_partition = TopicPartition(topic, partition)
-        told = await describe_producers(self._client, topic_partition, timeout_s=self._timeout_s)
+        told = await describe_producers(
+            self._client,
+            topic_partition,
+            timeout_s=self._timeout_s,
+            open_transactions_only=open_transactions_only,
+        )
         return Outcomes({topic_partition: told}).values_or_raise()[topic_partition]
 
     async def _with_watermarks(

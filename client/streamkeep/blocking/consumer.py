@@ -28,6 +28,7 @@ from streamkeep.consumer.options import (
 from streamkeep.consumer.records import ConsumedBatch, Record
 from streamkeep.consumer.starts import Start
 from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.offsets import Isolation
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition
 from streamkeep_common.seams.clock import Clock
@@ -95,6 +96,7 @@ class Consumer(Handle, Generic[K, V]):
         assignor: Assignor = "sticky",
         interceptors: Sequence[ConsumerInterceptor] = (),
         reset: Reset = "error",
+        isolation: Isolation = "read_committed",
         fetch_buffer_bytes: int = FETCH_BUFFER_BYTES,
         rack: str = "",
         null_headers: bool = False,
@@ -198,12 +200,12 @@ class Consumer(Handle, Generic[K, V]):
         return self._on_loop.position(topic_partition)
 
     def lag(self, topic_partition: tuple[str, int]) -> int | None:
-        """Records between the position and the end of what may be read; None until the broker has said."""
+        """Offsets between the position and the end of what may be read; None until the broker has said."""
         self._end_wait()
         return self._on_loop.lag(topic_partition)
 
     def high_watermark(self, topic_partition: tuple[str, int]) -> int | None:
-        """First offset that may not be read yet, as last heard; None until the broker has said."""
+        """First offset that is not replicated yet, as last heard; None until the broker has said."""
         return self._on_loop.high_watermark(topic_partition)
 
     def pause(self, *topic_partitions: tuple[str, int]) -> None:
@@ -223,7 +225,7 @@ class Consumer(Handle, Generic[K, V]):
         return self._cross(self._on_loop.beginning_offsets, topic_partitions)
 
     def end_offsets(self, topic_partitions: Iterable[tuple[str, int]]) -> dict[TopicPartition, int]:
-        """The high watermark of each partition: the offset of the next record to become readable."""
+        """The next offset to become readable in each partition, at this consumer's isolation level."""
         return self._cross(self._on_loop.end_offsets, topic_partitions)
 
     def offsets_for_times(

@@ -147,7 +147,12 @@ class ConsumerBase:
         readers = [
             self._fetcher.reader_at(each, topic_ids[each], offset)
             or PartitionReader(
-                each, topic_ids[each], offset, window_bytes, null_headers=self._options.null_headers
+                each,
+                topic_ids[each],
+                offset,
+                window_bytes,
+                null_headers=self._options.null_headers,
+                isolation=self._options.isolation,
             )
             for each, offset in offsets.items()
         ]
@@ -184,12 +189,12 @@ class ConsumerBase:
         return reader.position
 
     def lag(self, topic_partition: tuple[str, int]) -> int | None:
-        """Records between the position and the end of what may be read; None until the broker has said."""
-        high_watermark = self.high_watermark(topic_partition)
-        return None if high_watermark is None else max(0, high_watermark - self.position(topic_partition))
+        """Offsets between the position and the end of what may be read; None until the broker has said."""
+        end_offset = self._reader(topic_partition).end_offset
+        return None if end_offset == UNKNOWN else max(0, end_offset - self.position(topic_partition))
 
     def high_watermark(self, topic_partition: tuple[str, int]) -> int | None:
-        """First offset that may not be read yet, as last heard; None until the broker has said."""
+        """First offset that is not replicated yet, as last heard; None until the broker has said."""
         high_watermark = self._reader(topic_partition).high_watermark
         return None if high_watermark == UNKNOWN else high_watermark
 
@@ -217,7 +222,8 @@ class ConsumerBase:
         return await self._ask(dict.fromkeys(topic_partitions_of(topic_partitions), "earliest"))
 
     async def end_offsets(self, topic_partitions: Iterable[tuple[str, int]]) -> dict[TopicPartition, int]:
-        """The high watermark of each partition: the offset of the next record to become readable."""
+        """The next offset to become readable in each partition: the last stable offset, or the high watermark
+        with `isolation="read_uncommitted"`."""
         return await self._ask(dict.fromkeys(topic_partitions_of(topic_partitions), "latest"))
 
     async def offsets_for_times(
@@ -249,7 +255,9 @@ class ConsumerBase:
     async def _find(self, starts: Mapping[TopicPartition, Start]) -> dict[TopicPartition, int]:
         """Each start as an offset."""
         self._check_open()
-        found = await find_starts(self._client, starts, timeout_s=self._timeout_s)
+        found = await find_starts(
+            self._client, starts, timeout_s=self._timeout_s, isolation=self._options.isolation
+        )
         readers = {} if self._fetcher is None else self._fetcher.readers
         for each, offset in found.items():  # a `position` before the log start was known is no offset
             reader = readers.get(each)
@@ -259,7 +267,9 @@ class ConsumerBase:
 
     async def _ask(self, questions: Mapping[TopicPartition, OffsetQuestion]) -> dict[TopicPartition, int]:
         self._check_open()
-        return await ask_offsets(self._client, questions, timeout_s=self._timeout_s)
+        return await ask_offsets(
+            self._client, questions, timeout_s=self._timeout_s, isolation=self._options.isolation
+        )
 
     def _put_back_records(self) -> bool:
         """Records made but not handed out become part of a batch again. False if there are none."""

@@ -24,6 +24,7 @@ from streamkeep.consumer.options import (
     Reset,
 )
 from streamkeep.consumer.records import ConsumedBatch, Record
+from streamkeep.offsets import Isolation
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition, topic_partition_of
 from streamkeep.user_values import offset_of
@@ -60,6 +61,9 @@ class Consumer(GroupConsumer, Generic[K, V]):
     reset               what to do if a position is outside the log, because retention has passed it or data
                         was lost: "error" (default) raises OffsetOutOfRangeError, "earliest" and "latest" go
                         on from there, and say so in the log.
+    isolation           "read_committed" (default) drops aborted records, and waits at the first record of an
+                        open transaction until that ends; other producers' later records wait with it.
+                        "read_uncommitted" hands out everything. `end_offsets`, "latest" and `lag` follow it.
     fetch_buffer_bytes  what may be fetched ahead, shared evenly by the assigned partitions; each may overdraw
                         its share by one batch (default 32 MiB).
     rack                where this program runs; a partition with an in-sync replica there is read from that
@@ -87,7 +91,7 @@ class Consumer(GroupConsumer, Generic[K, V]):
     client_id           what operators see (default: the name of the program).
     assignor            how partitions are divided: "sticky" (default), "range" or "round-robin".
 
-    Only what is committed is read. Both checksums of every batch are verified before any of it is handed out.
+    Only what is replicated is read. Both checksums of a batch are verified before any of it is handed out.
 
     Iterate with `async for record in consumer`, or faster with `async for batch in consumer.batches()`; both
     go on where the other left off. An error about one partition is raised each time its turn comes, until a
@@ -146,6 +150,7 @@ class Consumer(GroupConsumer, Generic[K, V]):
         assignor: Assignor = "sticky",
         interceptors: Sequence[ConsumerInterceptor] = (),
         reset: Reset = "error",
+        isolation: Isolation = "read_committed",
         fetch_buffer_bytes: int = FETCH_BUFFER_BYTES,
         rack: str = "",
         null_headers: bool = False,

@@ -62,6 +62,7 @@ class Fetcher:
         self._client = client
         self._reset = options.reset
         self._rack = options.rack
+        self._isolation = options.isolation
         self._counts = counts
         self._routes: dict[PartitionReader, Route] = {}
         self._links: dict[str, FetchLink] = {}
@@ -132,12 +133,12 @@ class Fetcher:
                 batch = reader.take()
             finally:
                 self.offer(reader)
-            if batch is None and reader.position != position:  # over what compaction has emptied
-                self.moves += 1
+            has_skipped = batch is None and reader.position != position  # markers, aborted, compacted away
+            self.moves += has_skipped
+            link = self._routes[reader].link
+            if link is not None and (has_skipped or batch is not None):
+                link.credit(reader)
             if batch is not None:
-                link = self._routes[reader].link
-                if link is not None:
-                    link.credit(reader)
                 self._counts.taken(batch)
                 return batch
         return None
@@ -263,7 +264,10 @@ class Fetcher:
     ) -> None:
         """The chosen answer to an offset that is gone, or not there yet."""
         asked = await list_offsets(
-            self._client, {reader.topic_partition: target}, timeout_s=self._client.request_timeout_s
+            self._client,
+            {reader.topic_partition: target},
+            timeout_s=self._client.request_timeout_s,
+            isolation=self._isolation,
         )
         answer = asked[reader.topic_partition]
         if isinstance(answer, StreamkeepError):

@@ -68,7 +68,7 @@ class GroupReading:
         self._options = options
         self._turn_s = turn_s
         self._holdings = Holdings()
-        self._starts = GroupStarts(client, options.group.group, options.group.start)
+        self._starts = GroupStarts(client, options.group.group, options.group.start, options.isolation)
         self._session = MemberSession(client, _join_request(options), self)
         self.commits = GroupCommits(self._session, fetcher, positions, client.clock)
         self._starting: dict[TopicPartition, Given] = {}
@@ -252,6 +252,7 @@ class GroupReading:
                 0 if isinstance(start, StreamkeepError) else start,
                 0,
                 null_headers=self._options.null_headers,
+                isolation=self._options.isolation,
                 last_read_epoch=0 if committed is None else committed.leader_epoch,
             )
             if isinstance(start, StreamkeepError):

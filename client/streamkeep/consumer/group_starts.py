@@ -11,7 +11,7 @@ from typing import Literal
 from streamkeep.client import Client
 from streamkeep.consumer.partition_reader import BEGINNING
 from streamkeep.groups.membership import Given
-from streamkeep.offsets import AtTime, list_offsets
+from streamkeep.offsets import AtTime, Isolation, list_offsets
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError
 from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
@@ -43,10 +43,11 @@ def ago_ms(duration: timedelta, clock: Clock) -> int:
 class GroupStarts:
     """See the module. It belongs to one subscription: what is there when that begins is old."""
 
-    def __init__(self, client: Client, group: str, start: GroupStart) -> None:
+    def __init__(self, client: Client, group: str, start: GroupStart, isolation: Isolation) -> None:
         self._client = client
         self._group = group
         self._start = start
+        self._isolation = isolation
         self._began_at_index: float = float("inf")
         self._partitions: dict[bytes, int] = {}
         """How many each topic had when it was seen first."""
@@ -93,11 +94,13 @@ class GroupStarts:
     ) -> dict[TopicPartition, int | StreamkeepError]:
         """The end of each, or the offset of the time. The ends are asked for first: what is written between
         the two questions must not be left out."""
-        ends = await list_offsets(self._client, dict.fromkeys(unplaced, "latest"), timeout_s=timeout_s)
+        ends = await list_offsets(
+            self._client, dict.fromkeys(unplaced, "latest"), timeout_s=timeout_s, isolation=self._isolation
+        )
         answers = dict(ends)
         if isinstance(self._start, timedelta):
             asked = dict.fromkeys(unplaced, AtTime(ago_ms(self._start, self._client.clock)))
-            answers = await list_offsets(self._client, asked, timeout_s=timeout_s)
+            answers = await list_offsets(self._client, asked, timeout_s=timeout_s, isolation=self._isolation)
         found: dict[TopicPartition, int | StreamkeepError] = {}
         for each, answer in answers.items():
             end = ends[each]

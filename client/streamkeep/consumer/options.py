@@ -9,6 +9,7 @@ from typing import Any, Literal, TypedDict, cast
 
 from streamkeep.consumer.group_starts import GroupStart, check_group_start
 from streamkeep.consumer.interceptors import ConsumerInterceptor
+from streamkeep.offsets import Isolation, isolation_level
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
@@ -31,6 +32,7 @@ class ConsumerArguments(TypedDict, total=False):
     """What `Consumer` takes whatever the types of its keys and values; `Consumer` documents each."""
 
     reset: Reset
+    isolation: Isolation
     fetch_buffer_bytes: int
     rack: str
     null_headers: bool
@@ -87,6 +89,7 @@ class ConsumerOptions:
     """See `Consumer`. ValueError if one makes no sense."""
 
     reset: Reset = "error"
+    isolation: Isolation = "read_committed"
     fetch_buffer_bytes: int = FETCH_BUFFER_BYTES
     rack: str = ""
     null_headers: bool = False
@@ -106,6 +109,7 @@ class ConsumerOptions:
         return min(MAX_WINDOW_BYTES, max(1, self.fetch_buffer_bytes // max(1, partitions)))
 
     def __post_init__(self) -> None:
+        isolation_level(self.isolation)
         if self.reset not in ("error", "earliest", "latest"):
             raise ValueError(f"reset is error, earliest or latest, not '{self.reset}'")
         if self.fetch_buffer_bytes < 1:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import deque
 
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.offsets import Isolation, isolation_level
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     CorruptBatchError,
@@ -18,7 +19,8 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.limits import MAX_RECORDS_PER_BATCH
 from streamkeep_common.records import FRAME_HEADER_BYTES, decode_batch, verify_batch
-from streamkeep_proto.v1.broker_pb2 import FetchedPartition, FetchStart
+from streamkeep_common.records.markers import AbortedBatches
+from streamkeep_proto.v1.broker_pb2 import READ_COMMITTED, FetchedPartition, FetchStart
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 BEGINNING = -2
@@ -30,14 +32,15 @@ UNKNOWN = -1
 
 class _Fetched:
     """A verified batch of the log, from which offset on it was asked for, and the bytes that it took from the
-    credit."""
+    credit. It is hidden if it has no records, or only aborted ones."""
 
-    __slots__ = ("batch", "from_offset", "size_bytes")
+    __slots__ = ("batch", "from_offset", "is_hidden", "size_bytes")
 
-    def __init__(self, batch: RecordBatch, from_offset: int, size_bytes: int) -> None:
+    def __init__(self, batch: RecordBatch, from_offset: int, size_bytes: int, *, is_hidden: bool) -> None:
         self.batch = batch
         self.from_offset = from_offset
         self.size_bytes = size_bytes
+        self.is_hidden = is_hidden
 
 
 class PartitionReader:
@@ -52,6 +55,7 @@ class PartitionReader:
         *,
         null_headers: bool = False,
         last_read_epoch: int = 0,
+        isolation: Isolation = "read_committed",
     ) -> None:
         self.topic_partition = topic_partition
         self.topic_id = topic_id
@@ -62,6 +66,8 @@ class PartitionReader:
         self.begins_anywhere = offset == BEGINNING
         """It reads from the log start, which is not known yet."""
         self.high_watermark = UNKNOWN
+        self.end_offset = UNKNOWN
+        """How far its isolation level lets it read, as last heard."""
         self.log_start_offset = UNKNOWN
         self.subscription = NOT_SUBSCRIBED
         self.failure: StreamkeepError | None = None
@@ -78,6 +84,7 @@ class PartitionReader:
         """Leader epoch of the last record before the position; 0 = not known."""
         self._window_bytes = window_bytes
         self._null_headers = null_headers
+        self._isolation = isolation_level(isolation)
         self._last_read_epoch = last_read_epoch
         self._buffer: deque[_Fetched | ConsumedBatch] = deque()
         self.buffered_bytes = 0
@@ -122,6 +129,7 @@ class PartitionReader:
             offset=self.fetch_offset,
             leader_epoch=leader_epoch,
             rack=rack,
+            isolation=self._isolation,
             from_follower=from_follower,
             last_read_epoch=self._last_read_epoch,
             credit_bytes=max(0, self._window_bytes - self.buffered_bytes),
@@ -135,6 +143,9 @@ class PartitionReader:
         """
         self.high_watermark = fetched.high_watermark
         self.log_start_offset = fetched.log_start_offset
+        is_committed = self._isolation == READ_COMMITTED
+        self.end_offset = fetched.last_stable_offset if is_committed else fetched.high_watermark
+        aborted = _aborted_batches(fetched)
         for batch in fetched.data.batches:
             payload = batch.records
             next_offset = batch.base_offset + batch.last_offset_delta + 1
@@ -151,7 +162,8 @@ class PartitionReader:
                 return
             if next_offset > self.fetch_offset:
                 size_bytes = FRAME_HEADER_BYTES + len(payload)
-                self._buffer.append(_Fetched(batch, self.fetch_offset, size_bytes))
+                is_hidden = not batch.record_count or batch in aborted
+                self._buffer.append(_Fetched(batch, self.fetch_offset, size_bytes, is_hidden=is_hidden))
                 self.buffered_bytes += size_bytes
                 self.fetch_offset = next_offset
                 self.begins_anywhere = False
@@ -178,18 +190,32 @@ class PartitionReader:
         """The next records, or None if there are none yet. Raises `failure` when it is its turn."""
         if self._is_stopped:
             return None
+        self._skip_hidden()
         while self._buffer:
             item = self._buffer.popleft()
             batch = item if isinstance(item, ConsumedBatch) else self._open(item)
-            self.buffered_bytes -= batch.size_bytes
-            self._handed_out_bytes += batch.size_bytes
-            self.position = batch.next_offset if self._buffer else self.fetch_offset  # there may be a reset
-            self.position_epoch = batch.leader_epoch
+            self._advance(batch.next_offset, batch.leader_epoch, batch.size_bytes)
+            self._skip_hidden()  # so that a commit after the last record of a transaction leaves no lag
             if len(batch):
                 return batch
         if self.failure is not None:
             raise self.failure.with_traceback(None)
         return None
+
+    def _skip_hidden(self) -> None:
+        while self._buffer and isinstance(item := self._buffer[0], _Fetched) and item.is_hidden:
+            self._buffer.popleft()
+            batch = item.batch
+            self._advance(
+                batch.base_offset + batch.last_offset_delta + 1, batch.leader_epoch, item.size_bytes
+            )
+
+    def _advance(self, next_offset: int, leader_epoch: int, size_bytes: int) -> None:
+        """Move the position past a batch that has just left the buffer."""
+        self.buffered_bytes -= size_bytes
+        self._handed_out_bytes += size_bytes
+        self.position = next_offset if self._buffer else self.fetch_offset  # there may be a reset
+        self.position_epoch = leader_epoch
 
     def put_back(self, batch: ConsumedBatch) -> None:
         """The records were not handed out after all."""
@@ -248,3 +274,11 @@ class PartitionReader:
             offset=offset,
             next_offset=next_offset if plausible else UNKNOWN,
         )
+
+
+def _aborted_batches(fetched: FetchedPartition) -> AbortedBatches | tuple[RecordBatch, ...]:
+    if not fetched.aborted:
+        return ()
+    return AbortedBatches(
+        [(each.producer_id, each.first_offset, each.marker_offset) for each in fetched.aborted]
+    )

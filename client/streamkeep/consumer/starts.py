@@ -8,7 +8,7 @@ from typing import Literal
 from streamkeep.client import Client
 from streamkeep.consumer.partition_reader import BEGINNING
 from streamkeep.leader_calls import may_change
-from streamkeep.offsets import AtTime, OffsetQuestion, list_offsets
+from streamkeep.offsets import AtTime, Isolation, OffsetQuestion, list_offsets
 from streamkeep.topic_partition import TopicPartition
 from streamkeep.user_values import whole_number
 from streamkeep_common.errors import StreamkeepError
@@ -23,7 +23,7 @@ record is as late)."""
 
 
 async def find_starts(
-    client: Client, starts: Mapping[TopicPartition, Start], *, timeout_s: float
+    client: Client, starts: Mapping[TopicPartition, Start], *, timeout_s: float, isolation: Isolation
 ) -> dict[TopicPartition, int]:
     """Each start as an offset. ValueError for what is no start; raises why one could not be found.
 
@@ -48,8 +48,8 @@ async def find_starts(
         topic_partition: "latest" for topic_partition, start in asked.items() if isinstance(start, AtTime)
     }
     # Asked before the times are: what is written between the two questions must not be skipped.
-    ends = await ask_offsets(client, timed, timeout_s=timeout_s)
-    found.update(await ask_offsets(client, asked, timeout_s=timeout_s))
+    ends = await ask_offsets(client, timed, timeout_s=timeout_s, isolation=isolation)
+    found.update(await ask_offsets(client, asked, timeout_s=timeout_s, isolation=isolation))
     found.update({each: end for each, end in ends.items() if found[each] < 0})
     return {
         topic_partition: start if isinstance(start, int) else found[topic_partition]
@@ -58,10 +58,14 @@ async def find_starts(
 
 
 async def ask_offsets(
-    client: Client, questions: Mapping[TopicPartition, OffsetQuestion], *, timeout_s: float
+    client: Client,
+    questions: Mapping[TopicPartition, OffsetQuestion],
+    *,
+    timeout_s: float,
+    isolation: Isolation,
 ) -> dict[TopicPartition, int]:
     """What the leaders answer; -1 where no record is as late as asked."""
-    answers = await list_offsets(client, questions, timeout_s=timeout_s)
+    answers = await list_offsets(client, questions, timeout_s=timeout_s, isolation=isolation)
     return {topic_partition: _offset(answer) for topic_partition, answer in answers.items()}
 
 

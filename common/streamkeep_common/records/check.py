@@ -13,7 +13,6 @@ from streamkeep_common.errors import (
     InvalidBatchError,
     InvalidTimestampError,
     MissingKeyError,
-    UnsupportedFeatureError,
 )
 from streamkeep_common.limits import MAX_RECORDS_BYTES, MAX_RECORDS_PER_BATCH, MAX_TIMESTAMP_MS
 from streamkeep_common.records.codec_frames import check_codec_frame
@@ -22,7 +21,6 @@ from streamkeep_common.records.frame import (
     CONTROL,
     FRAME_HEADER_BYTES,
     KNOWN_ATTRIBUTES,
-    TRANSACTIONAL,
     produced_values,
     records_crc,
 )
@@ -40,7 +38,7 @@ def check_produced_batch(batch: RecordBatch, payload: bytes, *, settings: TopicS
     themselves: they are opened once, within bounds, and compared with what the header claims. Producer id and
     sequence are held against what any producer's must be, not against the log. Raises BatchTooLargeError,
     CorruptBatchError, InvalidBatchError, InvalidTimestampError, MissingKeyError,
-    UnknownCodecError, UnsupportedFeatureError.
+    UnknownCodecError.
     """
     codec = codec_of(batch.attributes)
     _check_claims(batch)
@@ -55,6 +53,8 @@ def check_produced_batch(batch: RecordBatch, payload: bytes, *, settings: TopicS
     records = open_records(codec, payload, batch.record_count, max_bytes=MAX_RECORDS_BYTES)
     if records.offset_deltas:
         raise InvalidBatchError("a producer's batch has no offset deltas")
+    if records.marker:
+        raise InvalidBatchError("a producer's batch has no transaction marker")
     if settings.compacts:
         _check_keys(records)
     lowest_ms, highest_ms = _timestamp_range(batch, records)
@@ -68,8 +68,6 @@ def _check_claims(batch: RecordBatch) -> None:
         raise InvalidBatchError(f"attributes {attributes:#x} have bits that mean nothing")
     if attributes & CONTROL:
         raise InvalidBatchError("a producer does not send control batches")
-    if attributes & TRANSACTIONAL:
-        raise UnsupportedFeatureError("this version has no transactions")
     stamped = (
         batch.base_offset,
         batch.leader_epoch,

@@ -20,7 +20,7 @@ from streamkeep_common.limits import (
     MAX_TIMESTAMP_MS,
 )
 from streamkeep_common.records.codecs import Codec, compress
-from streamkeep_common.records.frame import FRAME_HEADER_BYTES, produced_values, records_crc
+from streamkeep_common.records.frame import FRAME_HEADER_BYTES, TRANSACTIONAL, produced_values, records_crc
 from streamkeep_common.records.timestamps import Timestamps
 from streamkeep_proto.v1.records_pb2 import RecordBatch, RecordHeaders, Records
 
@@ -63,6 +63,7 @@ def encode_batch(
     producer_id: int,
     producer_epoch: int,
     base_sequence: int,
+    transactional: bool = False,
 ) -> EncodedBatch:
     """The records as a batch.
 
@@ -80,7 +81,7 @@ def encode_batch(
     if size > MAX_BATCH_BYTES:
         raise BatchTooLargeError(f"the batch takes {size} bytes of at most {MAX_BATCH_BYTES}")
     envelope = RecordBatch(
-        attributes=codec,
+        attributes=codec | TRANSACTIONAL if transactional else codec,
         last_offset_delta=count - 1,
         record_count=count,
         base_timestamp_ms=base_timestamp_ms,

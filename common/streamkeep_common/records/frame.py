@@ -27,6 +27,7 @@ TOMBSTONES_DROPPED = 1 << 11
 # RecordBatch.attributes
 TRANSACTIONAL = 1 << 4
 CONTROL = 1 << 5
+ABORT = 1 << 6
 KNOWN_ATTRIBUTES = CODEC_MASK | TRANSACTIONAL | CONTROL
 
 # Each field's tag and value, in order; the first and the last value are lengths.

@@ -25,6 +25,34 @@ else:
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class _IsolationLevel:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _IsolationLevelEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_IsolationLevel.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    ISOLATION_UNSPECIFIED: _IsolationLevel.ValueType  # 0
+    """As READ_UNCOMMITTED, except that LATEST leaves out markers at the end of the log: a reader that knows nothing
+    of transactions would wait for records at their offsets.
+    """
+    READ_UNCOMMITTED: _IsolationLevel.ValueType  # 1
+    """Everything below the high watermark, including records of open and aborted transactions."""
+    READ_COMMITTED: _IsolationLevel.ValueType  # 2
+    """Everything below the last stable offset. The reader drops the batches of aborted transactions."""
+
+class IsolationLevel(_IsolationLevel, metaclass=_IsolationLevelEnumTypeWrapper):
+    """What a reader sees of transactions."""
+
+ISOLATION_UNSPECIFIED: IsolationLevel.ValueType  # 0
+"""As READ_UNCOMMITTED, except that LATEST leaves out markers at the end of the log: a reader that knows nothing
+of transactions would wait for records at their offsets.
+"""
+READ_UNCOMMITTED: IsolationLevel.ValueType  # 1
+"""Everything below the high watermark, including records of open and aborted transactions."""
+READ_COMMITTED: IsolationLevel.ValueType  # 2
+"""Everything below the last stable offset. The reader drops the batches of aborted transactions."""
+Global___IsolationLevel: _TypeAlias = IsolationLevel  # noqa: Y015
+
 class _OffsetPosition:
     ValueType = _typing.NewType("ValueType", _builtins.int)
     V: _TypeAlias = ValueType  # noqa: Y015
@@ -191,8 +219,13 @@ class ProduceRequest(_message.Message):
 
     REQUEST_ID_FIELD_NUMBER: _builtins.int
     BATCHES_FIELD_NUMBER: _builtins.int
+    TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
     request_id: _builtins.int
     """Chosen by the client, unique among its requests that are not answered on this stream; echoed."""
+    transactional_id: _builtins.str
+    """Required with transactional batches. Before a transaction's first batch is appended to a partition, the
+    leader registers that partition with the host of this id.
+    """
     @_builtins.property
     def batches(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionBatch]:
         """At most one batch a partition."""
@@ -202,10 +235,11 @@ class ProduceRequest(_message.Message):
         *,
         request_id: _builtins.int = ...,
         batches: _abc.Iterable[Global___PartitionBatch] | None = ...,
+        transactional_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "request_id", b"request_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "request_id", b"request_id", "transactional_id", b"transactional_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -410,6 +444,7 @@ class FetchStart(_message.Message):
     CREDIT_BYTES_FIELD_NUMBER: _builtins.int
     RACK_FIELD_NUMBER: _builtins.int
     FROM_FOLLOWER_FIELD_NUMBER: _builtins.int
+    ISOLATION_FIELD_NUMBER: _builtins.int
     subscription: _builtins.int
     """Chosen by the client, never reused on a stream; responses carry it."""
     topic_id: _builtins.bytes
@@ -428,6 +463,8 @@ class FetchStart(_message.Message):
     """Failure domain of the reader; empty = does not say. The leader may name a replica there to read from."""
     from_follower: _builtins.bool
     """The reader was sent here by the leader: serve it as a follower, too (KIP-392)."""
+    isolation: Global___IsolationLevel.ValueType
+    """How far the partition is read."""
     def __init__(
         self,
         *,
@@ -440,10 +477,11 @@ class FetchStart(_message.Message):
         credit_bytes: _builtins.int = ...,
         rack: _builtins.str = ...,
         from_follower: _builtins.bool = ...,
+        isolation: Global___IsolationLevel.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["credit_bytes", b"credit_bytes", "from_follower", b"from_follower", "last_read_epoch", b"last_read_epoch", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition", "rack", b"rack", "subscription", b"subscription", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["credit_bytes", b"credit_bytes", "from_follower", b"from_follower", "isolation", b"isolation", "last_read_epoch", b"last_read_epoch", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition", "rack", b"rack", "subscription", b"subscription", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -523,6 +561,7 @@ class FetchedPartition(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     PREFERRED_REPLICA_FIELD_NUMBER: _builtins.int
     NEXT_OFFSET_FIELD_NUMBER: _builtins.int
+    ABORTED_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
     subscription: _builtins.int
     """That of the FetchStart."""
@@ -545,6 +584,10 @@ class FetchedPartition(_message.Message):
         """If set, the subscription has ended: read from this in-sync replica in the reader's rack (KIP-392)."""
 
     @_builtins.property
+    def aborted(self) -> _containers.RepeatedCompositeFieldContainer[Global___AbortedRange]:
+        """With READ_COMMITTED, every aborted transaction that overlaps `data`, in the order of their markers."""
+
+    @_builtins.property
     def data(self) -> _records_pb2.LogSegment:
         """Whole frames as they stand in the log; absent when only the watermark moved."""
 
@@ -559,15 +602,46 @@ class FetchedPartition(_message.Message):
         leader_epoch: _builtins.int = ...,
         preferred_replica: _errors_pb2.LeaderHint | None = ...,
         next_offset: _builtins.int = ...,
+        aborted: _abc.Iterable[Global___AbortedRange] | None = ...,
         data: _records_pb2.LogSegment | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "error", b"error", "preferred_replica", b"preferred_replica"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["data", b"data", "error", b"error", "high_watermark", b"high_watermark", "last_stable_offset", b"last_stable_offset", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "preferred_replica", b"preferred_replica", "subscription", b"subscription"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aborted", b"aborted", "data", b"data", "error", b"error", "high_watermark", b"high_watermark", "last_stable_offset", b"last_stable_offset", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "preferred_replica", b"preferred_replica", "subscription", b"subscription"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FetchedPartition: _TypeAlias = FetchedPartition  # noqa: Y015
+
+@_typing.final
+class AbortedRange(_message.Message):
+    """An aborted transaction in one partition: the transactional batches of this producer between the two offsets."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRODUCER_ID_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    MARKER_OFFSET_FIELD_NUMBER: _builtins.int
+    producer_id: _builtins.int
+    """At least 1."""
+    first_offset: _builtins.int
+    """Offset of its first record."""
+    marker_offset: _builtins.int
+    """Offset of its abort marker."""
+    def __init__(
+        self,
+        *,
+        producer_id: _builtins.int = ...,
+        first_offset: _builtins.int = ...,
+        marker_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_offset", b"first_offset", "marker_offset", b"marker_offset", "producer_id", b"producer_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AbortedRange: _TypeAlias = AbortedRange  # noqa: Y015
 
 @_typing.final
 class ListOffsetsRequest(_message.Message):
@@ -576,6 +650,9 @@ class ListOffsetsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    ISOLATION_FIELD_NUMBER: _builtins.int
+    isolation: Global___IsolationLevel.ValueType
+    """With READ_COMMITTED, LATEST is the last stable offset, and lookups by time stop there."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListOffsetsPartition]:
         """A partition may stand more than once."""
@@ -584,10 +661,11 @@ class ListOffsetsRequest(_message.Message):
         self,
         *,
         partitions: _abc.Iterable[Global___ListOffsetsPartition] | None = ...,
+        isolation: Global___IsolationLevel.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["isolation", b"isolation", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -828,22 +906,26 @@ class DescribeProducersRequest(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     PARTITION_FIELD_NUMBER: _builtins.int
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    OPEN_TRANSACTIONS_ONLY_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """16 bytes."""
     partition: _builtins.int
     """Number of the partition, from 0."""
     leader_epoch: _builtins.int
     """Leader epoch from the client's metadata; 0 = does not say."""
+    open_transactions_only: _builtins.bool
+    """Leave out producers without an open transaction here."""
     def __init__(
         self,
         *,
         topic_id: _builtins.bytes = ...,
         partition: _builtins.int = ...,
         leader_epoch: _builtins.int = ...,
+        open_transactions_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "open_transactions_only", b"open_transactions_only", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -894,16 +976,21 @@ class ProducerInfo(_message.Message):
     LAST_SEQUENCE_FIELD_NUMBER: _builtins.int
     LAST_OFFSET_FIELD_NUMBER: _builtins.int
     LAST_APPEND_TIME_MS_FIELD_NUMBER: _builtins.int
+    OPEN_TRANSACTION_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
     """At least 1."""
     producer_epoch: _builtins.int
     """Its epoch, from 0."""
     last_sequence: _builtins.int
-    """Sequence of its last record here."""
+    """Sequence of its last record here; -1 if it has none in this epoch."""
     last_offset: _builtins.int
-    """Offset of its last record here."""
+    """Offset of its last record or marker here."""
     last_append_time_ms: _builtins.int
     """When the leader appended its last batch, ms since 1970-01-01 UTC."""
+    @_builtins.property
+    def open_transaction(self) -> Global___OpenTransactionInfo:
+        """Absent if it has none here. Its epoch is producer_epoch."""
+
     def __init__(
         self,
         *,
@@ -912,14 +999,41 @@ class ProducerInfo(_message.Message):
         last_sequence: _builtins.int = ...,
         last_offset: _builtins.int = ...,
         last_append_time_ms: _builtins.int = ...,
+        open_transaction: Global___OpenTransactionInfo | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["open_transaction", b"open_transaction"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_append_time_ms", b"last_append_time_ms", "last_offset", b"last_offset", "last_sequence", b"last_sequence", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["last_append_time_ms", b"last_append_time_ms", "last_offset", b"last_offset", "last_sequence", b"last_sequence", "open_transaction", b"open_transaction", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProducerInfo: _TypeAlias = ProducerInfo  # noqa: Y015
+
+@_typing.final
+class OpenTransactionInfo(_message.Message):
+    """A transaction that has records in a partition and no marker yet."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    START_TIME_MS_FIELD_NUMBER: _builtins.int
+    first_offset: _builtins.int
+    """Offset of its first record, which the last stable offset does not pass."""
+    start_time_ms: _builtins.int
+    """When the leader appended that record, ms since 1970-01-01 UTC."""
+    def __init__(
+        self,
+        *,
+        first_offset: _builtins.int = ...,
+        start_time_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_offset", b"first_offset", "start_time_ms", b"start_time_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___OpenTransactionInfo: _TypeAlias = OpenTransactionInfo  # noqa: Y015
 
 @_typing.final
 class DescribeLogDirsRequest(_message.Message):
@@ -1025,6 +1139,8 @@ class LogDirReplica(_message.Message):
     FLUSHED_END_OFFSET_FIELD_NUMBER: _builtins.int
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     COMPACTED_END_FIELD_NUMBER: _builtins.int
+    LAST_STABLE_OFFSET_FIELD_NUMBER: _builtins.int
+    MARKERS_END_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -1043,6 +1159,10 @@ class LogDirReplica(_message.Message):
     """Offset of the next record to be appended."""
     compacted_end: _builtins.int
     """Below, the log was compacted, and has fewer records than offsets; 0 = never."""
+    last_stable_offset: _builtins.int
+    """First offset that read-committed readers may not see yet; absent = the high watermark."""
+    markers_end: _builtins.int
+    """Offset after the last transaction marker; 0 = none. Below, the log has fewer records than offsets."""
     def __init__(
         self,
         *,
@@ -1055,11 +1175,15 @@ class LogDirReplica(_message.Message):
         flushed_end_offset: _builtins.int = ...,
         log_end_offset: _builtins.int = ...,
         compacted_end: _builtins.int = ...,
+        last_stable_offset: _builtins.int | None = ...,
+        markers_end: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset", "last_stable_offset", b"last_stable_offset"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "flushed_end_offset", b"flushed_end_offset", "high_watermark", b"high_watermark", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset", "compacted_end", b"compacted_end", "flushed_end_offset", b"flushed_end_offset", "high_watermark", b"high_watermark", "last_stable_offset", b"last_stable_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "markers_end", b"markers_end", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__last_stable_offset: _TypeAlias = _typing.Literal["last_stable_offset"]  # noqa: Y015
+    _WhichOneofArgType__last_stable_offset: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__last_stable_offset) -> _WhichOneofReturnType__last_stable_offset | None: ...
 
 Global___LogDirReplica: _TypeAlias = LogDirReplica  # noqa: Y015

@@ -14,6 +14,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -24,6 +25,32 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class _Marker:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _MarkerEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Marker.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    MARKER_NONE: _Marker.ValueType  # 0
+    """The batch is not a marker."""
+    MARKER_COMMIT: _Marker.ValueType  # 1
+    """The producer's transactional batches since its previous marker are committed."""
+    MARKER_ABORT: _Marker.ValueType  # 2
+    """They are aborted: read-committed consumers drop them."""
+
+class Marker(_Marker, metaclass=_MarkerEnumTypeWrapper):
+    """How a transaction ended. A marker is a control batch that takes one offset and has no records. Its
+    producer_epoch is above that of the transaction, and its max_timestamp_ms is -1.
+    """
+
+MARKER_NONE: Marker.ValueType  # 0
+"""The batch is not a marker."""
+MARKER_COMMIT: Marker.ValueType  # 1
+"""The producer's transactional batches since its previous marker are committed."""
+MARKER_ABORT: Marker.ValueType  # 2
+"""They are aborted: read-committed consumers drop them."""
+Global___Marker: _TypeAlias = Marker  # noqa: Y015
 
 @_typing.final
 class LogSegment(_message.Message):
@@ -117,7 +144,9 @@ class RecordBatch(_message.Message):
     """--- set by the producer; the leader never changes them ---
 
     Bits 0-2: codec of `records` (0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd). Bit 4: transactional.
-    Bit 5: control batch. Others zero. Codec frames, so that any library can speak them:
+    Bit 5: control batch, a transaction marker. Bit 6: the marker aborts; it repeats Records.marker so that
+    brokers can follow transactions by headers alone. Others zero.
+    Codec frames, so that any library can speak them:
       gzip   one RFC 1952 member, nothing behind it
       snappy one raw block (the format_description of google/snappy; not the framing format)
       lz4    one LZ4 frame (lz4_Frame_format) of independent blocks; checksums may be there or not
@@ -127,7 +156,7 @@ class RecordBatch(_message.Message):
     last_offset_delta: _builtins.int
     """Offset of the last record minus base_offset; from a producer record_count - 1."""
     record_count: _builtins.int
-    """Number of records, from a producer 1 to 131072 (only compaction leaves empty batches)."""
+    """Number of records, from a producer 1 to 131072 (markers have none, and compaction leaves empty batches)."""
     base_timestamp_ms: _builtins.int
     """Timestamp of the first record, ms since 1970-01-01 UTC."""
     max_timestamp_ms: _builtins.int
@@ -182,6 +211,9 @@ class Records(_message.Message):
     NULL_KEYS_FIELD_NUMBER: _builtins.int
     NULL_VALUES_FIELD_NUMBER: _builtins.int
     HEADERS_FIELD_NUMBER: _builtins.int
+    MARKER_FIELD_NUMBER: _builtins.int
+    marker: Global___Marker.ValueType
+    """Set in control batches only, whose columns are empty."""
     @_builtins.property
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """One key a record; empty when no record has a key."""
@@ -220,10 +252,11 @@ class Records(_message.Message):
         null_keys: _abc.Iterable[_builtins.int] | None = ...,
         null_values: _abc.Iterable[_builtins.int] | None = ...,
         headers: _abc.Iterable[Global___RecordHeaders] | None = ...,
+        marker: Global___Marker.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["headers", b"headers", "keys", b"keys", "null_keys", b"null_keys", "null_values", b"null_values", "offset_deltas", b"offset_deltas", "timestamp_deltas", b"timestamp_deltas", "values", b"values"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["headers", b"headers", "keys", b"keys", "marker", b"marker", "null_keys", b"null_keys", "null_values", b"null_values", "offset_deltas", b"offset_deltas", "timestamp_deltas", b"timestamp_deltas", "values", b"values"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

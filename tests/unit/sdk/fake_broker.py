@@ -144,6 +144,7 @@ class FakeBroker:
                 fetched = FetchedPartition(
                     subscription=start.subscription,
                     high_watermark=partition.end,
+                    last_stable_offset=partition.end,
                     log_start_offset=partition.log_start,
                     leader_epoch=partition.leader_epoch,
                 )

@@ -10,8 +10,8 @@ from streamkeep_common.errors import InvalidRequestError
 
 
 class Source:
-    def __init__(self, last_stable_offset: int) -> None:
-        self.last_stable_offset = last_stable_offset
+    def __init__(self, end_offset: int) -> None:
+        self.end_offset = end_offset
 
 
 Session = FetchSession[Source]
@@ -22,9 +22,7 @@ def take_all(session: Session, *, size: int = 10, step: int = 1, limit: int = 10
     order: list[int] = []
     while (subscription := session.take()) is not None and len(order) < limit:
         order.append(subscription.id)
-        session.sent(
-            subscription, size, min(subscription.next_offset + step, subscription.source.last_stable_offset)
-        )
+        session.sent(subscription, size, min(subscription.next_offset + step, subscription.source.end_offset))
     return order
 
 
@@ -60,12 +58,12 @@ def test_the_slice_that_crosses_the_credit_is_sent_whole_and_paid_back_first() -
     assert take_all(session) == [1]
 
 
-def test_the_end_is_the_last_stable_offset_and_a_move_wakes_the_reader() -> None:
+def test_the_end_is_that_of_the_source_and_a_move_wakes_the_reader() -> None:
     session = Session()
     source = Source(2)
     subscription = start(session, 1, source)
     assert take_all(session) == [1, 1]
-    source.last_stable_offset = 3
+    source.end_offset = 3
     session.moved(subscription)
     assert take_all(session) == [1]
 
@@ -125,7 +123,7 @@ def test_many_moves_without_credit_are_one_piece_of_news() -> None:
     subscription = start(session, 1, source, at=3, credit=0)
     session.take_watermark_updates()
     for end in range(4, 9):
-        source.last_stable_offset = end
+        source.end_offset = end
         session.moved(subscription)
     assert [s.id for s in session.take_watermark_updates()] == [1]
 

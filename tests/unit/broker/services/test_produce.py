@@ -179,7 +179,7 @@ async def test_small_compressed_batches_do_not_wait_behind_those_that_take_long(
     )
 
     def stream(takes_s: float) -> produce.ProduceStream:
-        def append(_item: object, _pending: object) -> int:
+        def append(_request: object, _item: object, _pending: object) -> int:
             clock.now_s += takes_s
             return 0
 

@@ -1,0 +1,162 @@
+"""What a partition's leader asks of transaction hosts: to register first writes, and to abort transactions
+that have lost records.
+
+A batch opens a transaction in a partition only after the host has durably added that partition to the
+transaction (KIP-890), so a marker is certain to follow. If the marker overtakes the host's answer, its epoch
+fences the batch.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from streamkeep_broker.replication.partition import Partition
+from streamkeep_broker.replication.partitions import Partitions
+from streamkeep_broker.replication.pending_appends import PendingAppend
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnsupportedFeatureError
+from streamkeep_common.seams import Clock
+from streamkeep_common.seams.tasks import start_task
+from streamkeep_proto.v1.broker_pb2 import PartitionBatch
+from streamkeep_proto.v1.records_pb2 import RecordBatch
+
+OVERTAKEN_CHECK_S = 1.0
+
+_logger = logging.getLogger(__name__)
+
+
+class TransactionHosts(Protocol):
+    """The hosts of all transactional ids. Both calls return or raise a StreamkeepError in bounded time."""
+
+    async def register(
+        self,
+        transactional_id: str,
+        producer_id: int,
+        producer_epoch: int,
+        partitions: Sequence[tuple[bytes, int]],
+    ) -> None:
+        """Durably add partitions, given by topic id and number, to the ongoing transaction of this epoch."""
+        ...
+
+    async def abort_overtaken(self, producer_id: int, producer_epoch: int, partition_name: str) -> None:
+        """Abort the transaction if it is still ongoing: its first records in that partition were deleted."""
+        ...
+
+
+class _Transaction(NamedTuple):
+    transactional_id: str
+    producer_id: int
+    producer_epoch: int
+
+
+class _HeldBatch(NamedTuple):
+    batch: RecordBatch
+    leader_epoch: int
+    """The partition's when the batch arrived. A registration does not carry over to a later epoch."""
+    pending: PendingAppend
+
+
+class TransactionalWrites:
+    """The transactional batches of one produce stream. `in_turn` runs an append and lets other tasks run if
+    it took long."""
+
+    def __init__(
+        self, hosts: TransactionHosts | None, in_turn: Callable[[Callable[[], None]], Awaitable[object]]
+    ) -> None:
+        self._hosts = hosts
+        self._in_turn = in_turn
+        self._held: dict[tuple[_Transaction, Partition], deque[_HeldBatch]] = {}
+        self._unregistered: dict[_Transaction, list[Partition]] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def append(
+        self,
+        transactional_id: str,
+        partition: Partition,
+        item: PartitionBatch,
+        payload: bytes,
+        pending: PendingAppend,
+    ) -> None:
+        """As `Partition.append`. A first write, and the batches behind it, wait for the registration."""
+        batch = item.batch
+        transaction = _Transaction(transactional_id, batch.producer_id, batch.producer_epoch)
+        key = transaction, partition
+        if key not in self._held:
+            if partition.log.transactions.is_open(batch.producer_id, batch.producer_epoch):
+                partition.append(batch, payload, leader_epoch=item.leader_epoch, pending=pending)
+                return
+            try:
+                _check_first_write(transaction, partition, item.leader_epoch)
+            except StreamkeepError as error:
+                partition.refuse(pending, error)
+                return
+            self._held[key] = deque()
+            self._register_soon(transaction, partition)
+        self._held[key].append(_HeldBatch(batch, partition.leader_epoch, pending))
+
+    def close(self) -> None:
+        """Drop the held batches. Their producer has had no answer, and sends them again."""
+        for task in self._tasks:
+            task.cancel()
+
+    def _register_soon(self, transaction: _Transaction, partition: Partition) -> None:
+        """All first writes that arrive in one pass of the event loop share a call to the host."""
+        if transaction not in self._unregistered:
+            task = start_task(self._register(transaction))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+        self._unregistered.setdefault(transaction, []).append(partition)
+
+    async def _register(self, transaction: _Transaction) -> None:
+        partitions = self._unregistered.pop(transaction)
+        try:
+            if self._hosts is None:
+                raise UnsupportedFeatureError("this broker has no transactions")
+            await self._hosts.register(*transaction, [each.log.key for each in partitions])
+        except StreamkeepError as error:
+            for partition in partitions:
+                for held in self._held.pop((transaction, partition)):
+                    partition.refuse(held.pending, error)
+        else:
+            for partition in partitions:
+                await self._release(transaction, partition)
+
+    async def _release(self, transaction: _Transaction, partition: Partition) -> None:
+        queue = self._held[transaction, partition]
+        while queue:
+            batch, leader_epoch, pending = queue.popleft()
+            await self._in_turn(
+                partial(partition.append, batch, batch.records, leader_epoch=leader_epoch, pending=pending)
+            )
+        del self._held[transaction, partition]
+
+
+def _check_first_write(transaction: _Transaction, partition: Partition, leader_epoch: int) -> None:
+    partition.check_leads(leader_epoch)
+    partition.check_clients_may_write()
+    if not transaction.transactional_id:
+        raise InvalidRequestError("a produce request with transactional batches needs a transactional_id")
+
+
+async def abort_overtaken(partitions: Partitions, hosts: TransactionHosts, clock: Clock) -> None:
+    """Until cancelled, abort open transactions whose first records are below the log start."""
+    while True:
+        await clock.sleep(OVERTAKEN_CHECK_S)
+        overtaken = [
+            (producer_id, transaction.producer_epoch, partition.name)
+            for partition in partitions
+            if partition.leads
+            for producer_id, transaction in partition.log.transactions.open.items()
+            if transaction.first_offset < partition.log.log_start_offset
+        ]
+        for producer_id, producer_epoch, name in overtaken:
+            try:
+                await hosts.abort_overtaken(producer_id, producer_epoch, name)
+            except StreamkeepError as error:
+                _logger.info(
+                    "the transaction of producer %d in %s is not aborted yet: %s", producer_id, name, error
+                )
