@@ -122,6 +122,8 @@ class HostedGroups:
     def join(self, request: JoinGroup, stream: MemberStream) -> None:
         """A member, new or back."""
         check_join(request)
+        if not self._is_sure():  # being accepted renews the member's session, as a heartbeat does
+            self.store.write_barrier()
         name, member_id, answers = request.group, request.member_id, self.store.answers
         group = self.store.groups.get(name) or Group(name)
         replaced = group.instances.get(request.instance_id, member_id)
@@ -157,11 +159,17 @@ class HostedGroups:
         self._find(group, member_id)[2].heard_at_s = self._clock.monotonic()
 
     def heartbeat(self, group: str, member_id: str, heartbeat: MemberHeartbeat) -> None:
-        """Answered only while this broker can be sure that it is the host: the member reads on by that."""
+        """The answer lets the member read for another session timeout, so a deposed host must not give it.
+        A host that no coordinator has confirmed lately asks its in-sync replicas instead."""
         presence = self._find(group, member_id)[2]
         presence.heartbeat(heartbeat, self._clock.monotonic())
-        if presence.stream is not None and self._is_sure():
-            presence.stream.tell(MemberResponse(heartbeat=heartbeat.number))
+        if presence.stream is None:
+            return
+        answer = partial(presence.stream.tell, MemberResponse(heartbeat=heartbeat.number))
+        if self._is_sure():
+            answer()
+        elif self._try(self.store.write_barrier, f"a heartbeat in {group} is not answered"):
+            self.store.answers.when_stored(answer)
 
     def subscribe(self, group_name: str, member_id: str, subscription: Subscription) -> None:
         """The member wants to read something else."""

@@ -48,7 +48,12 @@ class GroupStore:
         too: if no other comes, write one that says nothing."""
         if self._has_failed and self.answers.in_doubt:
             self._has_failed = False
-            self.write([group_change("", None)])
+            self.write_barrier()
+
+    def write_barrier(self) -> None:
+        """Append a record that changes nothing. Once it is stored, every in-sync replica has followed this
+        leader since the call, so no other broker was the host before it."""
+        self.write([group_change("", None)])
 
     def _stored(self, number: int, stored: asyncio.Future[int]) -> None:
         error = None if stored.cancelled() else stored.exception()

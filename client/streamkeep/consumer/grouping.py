@@ -272,8 +272,12 @@ def _subscription(topics: Topics, tied: Iterable[Iterable[str]]) -> Subscription
     """TypeError or ValueError for what names no topics."""
     named = [topics] if isinstance(topics, str | re.Pattern) else list(topics)
     names = [each for each in named if isinstance(each, str)]
-    patterns = [each.pattern for each in named if isinstance(each, re.Pattern)]
-    if len(names) + len(patterns) < len(named) or not all(isinstance(each, str) for each in patterns):
+    patterns = [
+        _pattern_text(each)
+        for each in named
+        if isinstance(each, re.Pattern) and isinstance(each.pattern, str)
+    ]
+    if len(names) + len(patterns) < len(named):
         raise TypeError(f"topics are names or compiled patterns of text, not {topics!r}")
     if not named:
         raise ValueError("no topic was named; `unsubscribe` leaves the group")
@@ -282,5 +286,18 @@ def _subscription(topics: Topics, tied: Iterable[Iterable[str]]) -> Subscription
     return Subscription(
         topics=dict.fromkeys(names),
         pattern=patterns[0] if len(patterns) == 1 else "|".join(f"(?:{each})" for each in patterns),
-        tied=[TiedTopics(topics=each) for each in tied],
+        tied=[_tied_topics(each) for each in tied],
     )
+
+
+def _pattern_text(pattern: re.Pattern[str]) -> str:
+    """The host gets the text alone. Flags other than these two make no difference for names of topics."""
+    if pattern.flags & re.VERBOSE:
+        raise ValueError("patterns are matched by RE2, which has no re.VERBOSE")
+    return f"(?i:{pattern.pattern})" if pattern.flags & re.IGNORECASE else pattern.pattern
+
+
+def _tied_topics(names: Iterable[str]) -> TiedTopics:
+    if isinstance(names, str):
+        raise TypeError(f"tied takes lists of topics, such as [['orders', 'payments']], not {names!r}")
+    return TiedTopics(topics=names)

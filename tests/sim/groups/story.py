@@ -35,8 +35,13 @@ async def story(simulation: Simulation, watch: Watch) -> Result:
 
 @contextmanager
 def shortened(watch: Watch) -> Iterator[None]:
+    with replication.shortened(watch), few_offsets_partitions():
+        yield
+
+
+@contextmanager
+def few_offsets_partitions() -> Iterator[None]:
     with ExitStack() as stack:
-        stack.enter_context(replication.shortened(watch))
         for module in (topics, internal_topics):
             stack.enter_context(patch.object(module, "OFFSETS_PARTITIONS", OFFSETS_PARTITIONS))
         yield
