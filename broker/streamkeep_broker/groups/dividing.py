@@ -51,11 +51,15 @@ def hand_over(
     """What members have from now on, of those for whom that changes. `epoch` is that of the assignment."""
     targets, released = targets or {}, released or {}
     free = {partition for partitions in released.values() for partition in partitions}
+    has_ties = any(each.about.subscription.tied for each in group.members.values())
     for member in group.members.values():
         target = targets.get(member.member_id, member.target)
         let_go_of = released.get(member.member_id, ())
         held = {each: since for each, since in member.held.items() if each not in let_go_of}
         new = [each for each in sorted(target) if each in free or each not in group.holders]
+        if has_ties:  # a unit moves whole: partitions wait for all others of their number
+            awaited = {number for _, number in target.difference(held, new)}
+            new = [each for each in new if each[1] not in awaited]
         if new or target != member.target or len(held) < len(member.held) or not member.epoch:
             held.update(dict.fromkeys(new, epoch))
             record = assignment_record(max(epoch, member.epoch), held, target)

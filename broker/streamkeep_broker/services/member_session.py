@@ -14,10 +14,10 @@ from streamkeep_broker.replication.hints import leader_hint
 from streamkeep_broker.services.limits import MAX_PARTITIONS_PER_REQUEST
 from streamkeep_broker.services.stream_service import send_in_time
 from streamkeep_broker.streams import AutoResetEvent, run_halves
-from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto, to_proto
 from streamkeep_common.seams import ServerStream
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
-from streamkeep_proto.v1.errors_pb2 import NOT_LEADER, LeaderHint
+from streamkeep_proto.v1.errors_pb2 import NOT_LEADER, SHUTTING_DOWN, LeaderHint
 from streamkeep_proto.v1.groups_pb2 import (
     CommitFailure,
     JoinGroup,
@@ -144,6 +144,10 @@ class MemberSession:
             raise InvalidRequestError(f"a commit names at most {MAX_PARTITIONS_PER_REQUEST} partitions")
 
         def done(failures: Sequence[CommitFailure]) -> None:
+            for failure in failures:
+                if failure.error.code in (NOT_LEADER, SHUTTING_DOWN):
+                    self.end(from_proto(failure.error))  # unanswered commits go to the next host
+                    return
             self.tell(
                 MemberResponse(commits=[SessionCommitResult(commit_id=commit.commit_id, failures=failures)])
             )

@@ -284,6 +284,8 @@ class Consumer(Handle, Generic[K, V]):
                 self._on_loop.begin()
                 while (record := next(self._on_loop.at_hand, None)) is not None:
                     yield record
+                    if self._on_loop.has_to_look_up():
+                        break  # the next arrival puts the rest back
 
     # --- inside ---
 

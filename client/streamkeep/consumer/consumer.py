@@ -170,8 +170,8 @@ class Consumer(GroupConsumer, Generic[K, V]):
 
     async def __anext__(self) -> Record[K, V]:
         group = self._group
-        if group is not None and group.now_s() >= group.until_s:
-            await self._look_up(group)
+        if group is not None and group.now_s() >= group.until_s and not await _may_go_on(group):
+            self._put_back_records()
         for record in self._records:
             return record
         while True:
@@ -203,7 +203,7 @@ class Consumer(GroupConsumer, Generic[K, V]):
         fetcher = await self._begin_reading()
         try:
             moves, left = fetcher.moves, self._hold_reached(ends)
-            while left:
+            while left or (self._group is not None and self._group.expects_partitions):
                 await self._admit()
                 if fetcher.moves != moves:
                     moves, left = fetcher.moves, self._hold_reached(ends)
@@ -232,14 +232,11 @@ class Consumer(GroupConsumer, Generic[K, V]):
                 self._records = iter(batch.records())
                 while (record := next(self._records, None)) is not None:
                     yield record
+                    group = self._group
+                    if group is not None and group.now_s() >= group.until_s and not await _may_go_on(group):
+                        break  # `batches` puts the rest back
 
     # --- inside ---
-
-    async def _look_up(self, group: GroupReading) -> None:
-        """Let the session have its turn. What is at hand goes back if the group wants something."""
-        await asyncio.sleep(0)
-        if not group.may_go_on():
-            self._put_back_records()
 
     async def _begin_reading(self) -> Fetcher:
         """When a group has given what it gives, if there is one."""
@@ -360,6 +357,12 @@ class Consumer(GroupConsumer, Generic[K, V]):
         wanted, rest = batch.split(end)
         self._put_back(rest)
         return wanted
+
+
+async def _may_go_on(group: GroupReading) -> bool:
+    """Let the session have its turn. False if what is at hand has to go back."""
+    await asyncio.sleep(0)
+    return group.may_go_on()
 
 
 async def _came_before(deadline_s: float | None, fetcher: Fetcher) -> bool:

@@ -139,6 +139,11 @@ class GroupReading:
         except TimeoutError:
             return
 
+    @property
+    def expects_partitions(self) -> bool:
+        """It has to join again, or has partitions whose start is not known yet."""
+        return bool(self._starting) or not self._session.membership.epoch
+
     def told(self) -> None:
         """The program has heard a notice, and done about it what it wanted."""
         self._holdings.end_notice()
@@ -187,6 +192,7 @@ class GroupReading:
         self._holdings.leave(leaving)
         self._holdings.stay(stays)
         self._let_go()
+        self._fetcher.wake()  # whoever reads up to an end may have nothing more to wait for
 
     def on_session(self) -> None:
         if self._holdings.to_let_go():  # what was committed last may be by now

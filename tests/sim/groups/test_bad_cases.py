@@ -8,6 +8,7 @@ import pytest
 from streamkeep import Admin, Consumer, Producer, TopicPartition
 from streamkeep.errors import OffsetOutOfRangeError, UnknownGroupError
 from streamkeep.groups.hosts import find_hosts
+from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
 from tests.sim.groups.story import few_offsets_partitions
 from tests.sim.seed_run import until
 from tests.sim.simulation import run_simulation
@@ -35,22 +36,23 @@ def on_cluster(story, *, nodes=1, records=100):
 class SlowMember:
     """Takes one record a second, on a machine of its own, and notes when."""
 
-    def __init__(self, cluster, name):
+    def __init__(self, cluster, name, ends=None):
         self.read_at = []
         self.machine = cluster.simulation.machine(name)
-        self.machine.spawn(self._read(cluster))
+        self.machine.spawn(self._read(cluster, ends))
 
-    async def _read(self, cluster):
+    async def _read(self, cluster, ends):
         async with cluster.client(self.machine) as client, Consumer(client, group="g") as consumer:
             await consumer.subscribe("t")
-            async for _ in consumer:
+            async for _ in consumer.records(until=ends) if ends else consumer:
                 self.read_at.append(asyncio.get_running_loop().time())
                 await self.machine.clock.sleep(1)
 
 
-def test_a_deposed_host_cannot_keep_a_member_reading_beside_its_successor():
+@pytest.mark.parametrize("ends", [None, {FIRST: 100}])
+def test_a_deposed_host_cannot_keep_a_member_reading_beside_its_successor(ends):
     async def story(cluster, client):
-        old = SlowMember(cluster, "old")
+        old = SlowMember(cluster, "old", ends)
         await until(lambda: old.read_at, 10, "the first member reads")
         host = (await find_hosts(client, ["g"], timeout_s=5))["g"].partition(":")[0]
         minority = ["old", host, "coordinator-1"]
@@ -142,3 +144,61 @@ def test_tied_topics_that_are_not_in_lists_are_refused():
                 await consumer.subscribe(["left", "right"], tied=["left", "right"])
 
     on_cluster(story)
+
+
+def test_reading_to_the_end_ends_when_the_rest_goes_to_another_member():
+    async def story(cluster, client):
+        async with Admin(client) as admin, Producer(client) as producer:
+            await admin.create_topic("empty")
+            await (await producer.send("t", b"in a second batch"))
+            async with Consumer(client, group="g") as first, Consumer(client, group="g") as second:
+                await first.subscribe(["t", "empty"])
+                batches = first.batches(until={FIRST: 101})
+                await anext(batches)
+                await second.subscribe("t")
+                await cluster.sleep(1)
+                async with asyncio.timeout(1):
+                    assert [batch async for batch in batches] == []
+
+    on_cluster(story)
+
+
+def test_tied_partitions_reach_their_next_owner_together():
+    async def story(cluster, client):
+        both = ["left", "right"]
+        async with Admin(client) as admin, Producer(client) as producer:
+            for name in both:
+                await admin.create_topic(name, partitions=2)
+            await (await producer.send("left", b"x", partition=1))
+            async with Consumer(client, group="g") as first, Consumer(client, group="g") as second:
+                await first.subscribe(both, tied=[both])
+                await anext(first)
+                await second.subscribe(both, tied=[both])
+                await cluster.sleep(1)
+                assert second.assignment() == [], "the first is busy with left-1"
+                reading = asyncio.create_task(anext(first))
+                await until(second.assignment, 1, "the unit is released")
+                assert sorted(second.assignment()) == [("left", 1), ("right", 1)]
+                reading.cancel()
+
+    on_cluster(story)
+
+
+def test_commits_do_not_fail_when_the_host_hands_over():
+    async def story(cluster, client):
+        async with Admin(client) as admin, Consumer(client, group="g") as consumer:
+            await consumer.subscribe("t")
+            await anext(consumer)
+            hosts = set()
+            for leader in (1, 2, 3, 1):
+                replicas = sorted(cluster.brokers, key=lambda each: each != leader)
+                plan = {(OFFSETS_TOPIC, partition_of_group("g")): replicas}
+                await admin.reassign_partitions(plan)
+                electing = asyncio.create_task(admin.elect_leaders(plan))
+                for offset in range(30):
+                    await consumer.commit({FIRST: offset})
+                await electing
+                hosts.add((await find_hosts(client, ["g"], timeout_s=5))["g"])
+            assert len(hosts) == 3
+
+    on_cluster(story, nodes=3)

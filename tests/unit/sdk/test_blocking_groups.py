@@ -122,3 +122,13 @@ def test_leaving_and_coming_back(world: World) -> None:
         consumer.subscribe("t")
         assert next(consumer).offset == 10
         assert next(consumer.batches(until={("t", 0): 30})).offsets[0] == 11
+
+
+def test_reading_up_to_an_end_notices_between_records_that_the_partition_is_lost(world: World) -> None:
+    world.fill(50)
+    with Consumer(world.bootstrap, group="g", max_processing_ms=200) as consumer:
+        consumer.subscribe("t")
+        records = consumer.records(until={("t", 0): 50})
+        assert next(records).offset == 0
+        until(lambda: not world.cluster.groups.group("g").members)
+        assert [record.offset for record in records] == list(range(50)), "it joins again and begins anew"
