@@ -247,7 +247,7 @@ class MetadataCache:
 
     async def _ask_once(self) -> StreamkeepError | None:
         names, is_stale = list(self._names), False
-        patience = asyncio.get_running_loop().call_later(SILENCE_S, self._lose_patience)
+        timer = asyncio.get_running_loop().call_later(SILENCE_S, self._tell_of_last_failure)
         try:
             for start in range(0, len(names) or 1, TOPICS_AT_A_TIME):
                 response = await self._coordinators.ask(
@@ -264,14 +264,14 @@ class MetadataCache:
             self._refresh_later(RETRY_INTERVAL_S)
             return error
         finally:
-            patience.cancel()
+            timer.cancel()
         if self._is_silent:
             self._is_silent = False
             _logger.info("coordinators answer again")
         self._refresh_later(RETRY_INTERVAL_S if is_stale else REFRESH_INTERVAL_S)
         return None
 
-    def _lose_patience(self) -> None:
+    def _tell_of_last_failure(self) -> None:
         if self._coordinators.last_failure is not None:
             self._tell_of_silence(self._coordinators.last_failure)
 

@@ -192,7 +192,6 @@ class GroupReading:
         self._holdings.leave(leaving)
         self._holdings.stay(stays)
         self._let_go()
-        self._fetcher.wake()  # whoever reads up to an end may have nothing more to wait for
 
     def on_session(self) -> None:
         if self._holdings.to_let_go():  # what was committed last may be by now
@@ -277,6 +276,7 @@ class GroupReading:
         for each, reader in self._fetcher.readers.items():
             reader.withheld = not self._holdings.may_hand_out(each)
             self._fetcher.offer(reader)
+        self._fetcher.wake()  # whoever reads up to an end may have nothing more to wait for
         self._look()
         self._tell_waiters()
 
