@@ -24,6 +24,7 @@ from tests.kubernetes.orderly import TAG
 IS_SHORT = os.environ.get("TRIALS") != "all"
 SLOW_MACHINE = 4
 """So many times the limit may a stall take where others work beside."""
+ALLOWED = 1 if os.environ.get("STRICT") else SLOW_MACHINE
 
 
 def main() -> int:
@@ -42,6 +43,10 @@ def main() -> int:
 def _cluster() -> Iterator[Cluster | None]:
     if os.environ.get("KUBECONFIG"):
         cluster = Cluster(UsersKubernetes())
+        if taken := orderly.names_in_use(cluster):
+            say(f"the trials would change and delete {taken}, which this cluster has: use an empty one")
+            yield None
+            return
         try:
             yield cluster
         finally:
@@ -77,7 +82,8 @@ def _run(cluster: Cluster) -> int:
     client = Client(cluster)
     say("the production overlay")
     has_versions = not IS_SHORT and isinstance(cluster.kubernetes, OwnKubernetes)
-    orderly.cold_start(cluster, changes.LOWER_TAG if has_versions else TAG)
+    took_s = orderly.cold_start(cluster, changes.LOWER_TAG if has_versions else TAG)
+    assert took_s <= orderly.COLD_START_S * ALLOWED, "the start took too long"
     client.start()
     if has_versions:
         changes.change_version(cluster, client)
@@ -90,18 +96,19 @@ def _run(cluster: Cluster) -> int:
         changes.grow_and_shrink(cluster, client)
         changes.lose_volumes(cluster, client)
         changes.lose_node(cluster, client)
-        misuse(cluster)
     used.tell(cluster)
-    return _judge(client)
-
-
-def _judge(client: Client) -> int:
     summary = client.finish()
+    if not IS_SHORT:
+        misuse(cluster)
+        changes.grow_the_quorum(cluster)
+    return _judge(client, summary)
+
+
+def _judge(client: Client, summary: dict[str, int]) -> int:
     say(f"{summary['acked']:,} records acknowledged, {summary['failed']} failed, {summary['lost']} lost")
     if summary["detours"]:
         say("WRONG: the client could not reach the port for records of some broker")
-    allowed = 1 if os.environ.get("STRICT") else SLOW_MACHINE
-    slow: list[Step] = [step for step in client.steps if step.stall_s > step.limit_s * allowed]
+    slow: list[Step] = [step for step in client.steps if step.stall_s > step.limit_s * ALLOWED]
     for step in slow:
         say(f"TOO SLOW: {step.name}: {step.stall_s:.1f} s")
     is_good = not (summary["failed"] or summary["lost"] or summary["detours"] or slow)

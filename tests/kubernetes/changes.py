@@ -5,8 +5,8 @@ from __future__ import annotations
 import subprocess
 
 from tests.kubernetes.client import Client
-from tests.kubernetes.cluster import NAMESPACE, Cluster, OwnKubernetes, log_of
-from tests.kubernetes.orderly import FORCED_S, ORDERLY_S, ROOT, TAG
+from tests.kubernetes.cluster import NAMESPACE, Cluster, OwnKubernetes, log_of, say
+from tests.kubernetes.orderly import FORCED_S, ORDERLY_S, OVERLAYS, ROOT, TAG, apply, clean
 
 LOWER_TAG = "lower"
 """Of the image whose highest feature level is one less."""
@@ -23,6 +23,24 @@ def grow_and_shrink(cluster: Cluster, client: Client) -> None:
     listed = cluster.streamctl("broker", "list", "-o", "json")
     assert '"broker_id": 4' not in listed and '"id": 4' not in listed, listed
     cluster.kubectl("delete", "pvc", "data-broker-4", "data-broker-5")
+
+
+def grow_the_quorum(cluster: Cluster) -> None:
+    """From the overlay `dev` to `production` as the runbook says, in place of the cluster that there is."""
+    clean(cluster)
+    cluster.kubectl("create", "namespace", NAMESPACE)
+    apply(cluster, "dev")
+    cluster.streamctl("topic", "create", "kept")
+    cluster.kubectl("exec", "-i", "coordinator-1", "--", "streamctl", "produce", "kept", stdin="hello\n")
+    cluster.kubectl("apply", "-k", str(ROOT / OVERLAYS / "production"))
+    for number in (2, 3):
+        add = ("quorum", "add", str(number), f"coordinator-{number}.{NAMESPACE}.svc:7101")
+        cluster.until(lambda add=add: cluster.streamctl(*add) is not None, "the coordinator is added", 120)
+    cluster.roll_out()
+    state = cluster.streamctl("quorum", "status")
+    assert state.count("voter") == 3, state
+    assert cluster.streamctl("consume", "kept", "--exit-at-end") == "hello\n"
+    say("  one coordinator became three, and the records stayed")
 
 
 def _scale_brokers(cluster: Cluster, number: int) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.kubernetes.cluster import Cluster, log_of, say
-from tests.kubernetes.orderly import OVERLAYS, ROOT
+from tests.kubernetes.orderly import OVERLAYS, ROOT, ZONE, zones
 
 ELSEWHERE = "misuse"
 
@@ -43,21 +43,17 @@ def _two_coordinators(cluster: Cluster) -> None:
 
 
 def _no_zone(cluster: Cluster) -> None:
-    pod = cluster.get("pod", "broker-1")
-    node = pod["spec"]["nodeName"]
-    zone = cluster.get("node", node)["metadata"]["labels"].get("topology.kubernetes.io/zone")
-    cluster.kubectl("label", "node", node, "topology.kubernetes.io/zone-")
-    cluster.kubectl("delete", "pod", "broker-1")
-    cluster.until(
-        lambda: (
-            "has no label topology.kubernetes.io/zone" in log_of(cluster, "broker-1", "read-zone")
-            or cluster.get("pod", "broker-1")["spec"].get("nodeName") != node
-        ),
-        "the missing zone is named",
-    )
-    cluster.kubectl("label", "node", node, f"topology.kubernetes.io/zone={zone}")
-    cluster.kubectl("delete", "pod", "broker-1")
-    cluster.roll_out("broker")
+    zone_of = zones(cluster)
+    try:
+        cluster.kubectl("label", "node", "--all", f"{ZONE}-")
+        cluster.kubectl("delete", "pod", "broker-1")
+        cluster.until(
+            lambda: f"has no label {ZONE}" in log_of(cluster, "broker-1", "read-zone"),
+            "the missing zone is named",
+        )
+    finally:
+        for node, zone in zone_of.items():
+            cluster.kubectl("label", "--overwrite", "node", node, f"{ZONE}={zone}")
     say("  a node without a zone is named in the log of read-zone")
 
 

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 from tests.kubernetes.client import DETOUR, Client
-from tests.kubernetes.cluster import CLOCK, Cluster, say
+from tests.kubernetes.cluster import CLOCK, NAMESPACE, Cluster, say
 
 ROOT = Path(__file__).parents[2]
 OVERLAYS = "deploy/k8s/overlays"
@@ -18,6 +18,7 @@ ORDERLY_S = 2.0
 FORCED_S = 5.0
 ALL_AT_ONCE_S = 25.0
 COLD_START_S = 60.0
+ZONE = "topology.kubernetes.io/zone"
 OURS = "app.kubernetes.io/part-of=streamkeep"
 
 
@@ -27,21 +28,33 @@ def apply(cluster: Cluster, overlay: str) -> None:
     cluster.roll_out()
 
 
-def cold_start(cluster: Cluster, tag: str = TAG) -> None:
-    """From nothing to ready."""
+def cold_start(cluster: Cluster, tag: str = TAG) -> float:
+    """From nothing to ready; returns the seconds."""
     began_s = CLOCK.monotonic()
     manifests = cluster.kubectl("kustomize", str(ROOT / OVERLAYS / "production"))
     cluster.kubectl("apply", "-f", "-", stdin=manifests.replace(f"streamkeep:{TAG}", f"streamkeep:{tag}"))
     cluster.roll_out()
     took_s = CLOCK.monotonic() - began_s
     say(f"  all ready after {took_s:.0f} s (at most {COLD_START_S:g})")
-    racks = {
-        each["spec"]["nodeName"]
-        for each in cluster.get("pods", "-l", "app.kubernetes.io/name=broker")["items"]
-    }
-    listed = cluster.streamctl("broker", "list")
-    assert all(re.search(rf"\bup +{rack}\b", listed) for rack in racks), listed
+    listed, zone_of = cluster.streamctl("broker", "list"), zones(cluster)
+    for pod in cluster.get("pods", "-l", "app.kubernetes.io/name=broker")["items"]:
+        if rack := zone_of.get(pod["spec"]["nodeName"]):
+            assert re.search(rf"\bup +{rack}\b", listed), listed
     cluster.streamctl("topic", "create", "events", "--partitions", "6")
+    return took_s
+
+
+def zones(cluster: Cluster) -> dict[str, str]:
+    """Of the nodes that are in one."""
+    nodes = [each["metadata"] for each in cluster.get("nodes")["items"]]
+    return {each["name"]: each["labels"][ZONE] for each in nodes if ZONE in each["labels"]}
+
+
+def names_in_use(cluster: Cluster) -> str:
+    """What is there already of the things that `clean` deletes."""
+    names = (f"namespace/{NAMESPACE}", "pod/load", "configmap/load")
+    found = cluster.kubectl("get", *names, "--ignore-not-found", "-o", "name", namespace="default")
+    return ", ".join(found.split())
 
 
 def clean(cluster: Cluster) -> None:
