@@ -8,6 +8,7 @@ SYNC   := UV_PROJECT_ENVIRONMENT=$(VENV) UV_PYTHON_DOWNLOADS=never UV_PYTHON_INS
 CODE   := common client coordinator broker cli tests scripts
 
 .PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
+.PHONY: bench-groups groups
 
 setup: $(STAMP)
 
@@ -61,6 +62,14 @@ clean:
 # (needs java and mvn). FOLDER=/dev/shm/bench: both on a RAM disk, which shows what is theirs and what the disk's.
 bench: setup
 	$(BIN)/python -m tests.bench $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER))
+
+# Consumer groups: rebalances beside a real Kafka's (PEER=none: without), failover, commits, size, reading speed.
+bench-groups: setup
+	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)
+
+# Three `consume -g` processes, one killed and one stopped for 15 s: what was printed, and what of it twice.
+groups: setup
+	$(BIN)/python -m tests.acceptance.groups
 
 # Lines through pipes: `streamctl produce` and `consume`, beside kcat on a real Kafka where there is a kcat.
 pipes: setup
