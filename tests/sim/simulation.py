@@ -7,6 +7,7 @@ import random
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
+from streamkeep_common.server.metrics import Metrics
 from tests.sim.clock import SimClock
 from tests.sim.loop import SimLoop
 from tests.sim.network import Fabric, SimNetwork
@@ -28,6 +29,11 @@ class Machine:
         self.rng = simulation.rng(f"{name}/{incarnation}/random")
         self.workers = SimWorkers(simulation.rng(f"{name}/{incarnation}/workers"))
         self.network: SimNetwork = simulation.fabric.join(self.process)
+
+    def server(self, kind, settings, disk, on_failure, metrics=None):
+        """A `Broker` or `Coordinator` on this machine, not started yet."""
+        seams = {"clock": self.clock, "rng": self.rng, "network": self.network, "workers": self.workers}
+        return kind(settings, disk=disk, metrics=metrics or Metrics(), on_failure=on_failure, **seams)
 
     def spawn(self, coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         return self.process.spawn(coroutine)

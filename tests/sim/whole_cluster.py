@@ -97,16 +97,7 @@ class WholeCluster:
         )
 
         def make() -> Coordinator:
-            return Coordinator(
-                settings,
-                clock=machine.clock,
-                rng=machine.rng,
-                disk=host.disk,
-                network=machine.network,
-                workers=machine.workers,
-                metrics=Metrics(),
-                on_failure=self.failures.append,
-            )
+            return machine.server(Coordinator, settings, host.disk, self.failures.append)
 
         await machine.spawn(machine.process.call(make).start())
 
@@ -128,16 +119,7 @@ class WholeCluster:
         metrics = self.metrics[number] = Metrics()
 
         def make() -> Broker:
-            return Broker(
-                settings,
-                clock=machine.clock,
-                rng=machine.rng,
-                disk=host.disk,
-                network=machine.network,
-                workers=machine.workers,
-                metrics=metrics,
-                on_failure=self.failures.append,
-            )
+            return machine.server(Broker, settings, host.disk, self.failures.append, metrics)
 
         await machine.spawn(machine.process.call(make).start())
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
@@ -14,6 +14,7 @@ from streamkeep.errors import UnknownMemberError
 from streamkeep.groups.hosts import find_hosts
 from streamkeep.testing import AsyncCluster, Cluster
 from streamkeep_proto.v1.groups_pb2 import GROUP_STABLE
+from tests.waiting import until
 
 PARTITIONS = 6
 
@@ -57,12 +58,6 @@ class Member:
         self.task.cancel()
         await asyncio.gather(self.task, return_exceptions=True)
         await self.client.connections.close()
-
-
-async def until(condition: Callable[[], bool], within_s: float = 30.0) -> None:
-    async with asyncio.timeout(within_s):
-        while not condition():
-            await asyncio.sleep(0.005)
 
 
 async def produce(cluster: AsyncCluster, topic: str, count: int) -> None:

@@ -6,7 +6,6 @@ import random
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import CoordinatorSettings
 from streamkeep_coordinator.coordinator import Coordinator
 from tests.sim.simulation import Machine, Simulation
@@ -51,16 +50,7 @@ class CoordinatorHost(Victim):
             self._on_end(self, error)
 
     def _make(self, machine: Machine) -> Coordinator:
-        return Coordinator(
-            self._settings,
-            clock=machine.clock,
-            rng=machine.rng,
-            disk=self.disk,
-            network=machine.network,
-            workers=machine.workers,
-            metrics=Metrics(),
-            on_failure=lambda error: self._on_end(self, error),
-        )
+        return machine.server(Coordinator, self._settings, self.disk, lambda error: self._on_end(self, error))
 
     # --- what may happen to its disk, while it is down ---
 

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Protocol
 
 from streamkeep_broker.broker import Broker
-from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import BrokerSettings
 from tests.sim.disk import SimDisk
 from tests.sim.simulation import Machine, Simulation
@@ -88,16 +87,7 @@ class BrokerHost(Victim):
             self._on_end(self, error)
 
     def _make(self, machine: Machine) -> Broker:
-        return Broker(
-            self._settings,
-            clock=machine.clock,
-            rng=machine.rng,
-            disk=self.disk,
-            network=machine.network,
-            workers=machine.workers,
-            metrics=Metrics(),
-            on_failure=lambda error: self._on_end(self, error),
-        )
+        return machine.server(Broker, self._settings, self.disk, lambda error: self._on_end(self, error))
 
     # --- what may happen to its disk ---
 

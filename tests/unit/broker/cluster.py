@@ -20,6 +20,7 @@ from tests.sim.simulation import Machine, Simulation
 from tests.unit.broker.clients import Fetcher, Producer, item, make_batch
 from tests.unit.broker.replicated_coordinator import ReplicatedCoordinator
 from tests.unit.broker.simulated import as_test
+from tests.waiting import until
 
 COORDINATOR = "coordinator:7101"
 TOPIC = b"flights-id-16byt"
@@ -65,15 +66,12 @@ class Node:
             "data_dirs": "/data",
             "min_free_bytes": "0",
         }
-        return Broker(
+        return self.machine.server(
+            Broker,
             BrokerSettings.of(overrides | settings),
-            clock=self.machine.clock,
-            rng=self.machine.rng,
-            disk=self.disk,
-            network=self.machine.network,
-            workers=self.machine.workers,
-            metrics=self.metrics,
-            on_failure=self.cluster.failures.append,
+            self.disk,
+            self.cluster.failures.append,
+            self.metrics,
         )
 
     async def stop(self) -> None:
@@ -202,12 +200,7 @@ class Cluster:
         """Return when the committed in-sync set is this one."""
         await self.until(lambda: set(self.image.isr) == set(broker_ids or BROKERS))
 
-    async def until(self, condition: Callable[[], bool], *, within_s: float = 30.0) -> None:
-        """Return when the condition holds; fail when it does not within so much virtual time."""
-        deadline = self.client.clock.monotonic() + within_s
-        while not condition():
-            assert self.client.clock.monotonic() < deadline, "it never came about"
-            await self.client.clock.sleep(0.01)
+    until = staticmethod(until)
 
 
 def replicated(scenario: Scenario) -> Callable[[], None]:

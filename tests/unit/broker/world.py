@@ -8,13 +8,13 @@ from typing import Any
 
 from streamkeep_broker.broker import Broker
 from streamkeep_common.seams import Channel
-from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import BrokerSettings
 from tests.sim.disk import SimDisk
 from tests.sim.simulation import Machine, Simulation
 from tests.unit.broker.clients import Fetcher, Producer
 from tests.unit.broker.coordinator import FakeCoordinator
 from tests.unit.broker.simulated import as_test
+from tests.waiting import until
 
 COORDINATOR = "coordinator:7101"
 DATA = Path("/data")
@@ -69,15 +69,8 @@ class World:
             "data_dirs": str(DATA),
             "min_free_bytes": "0",
         }
-        return Broker(
-            BrokerSettings.of(overrides | settings),
-            clock=machine.clock,
-            rng=machine.rng,
-            disk=self.disk,
-            network=machine.network,
-            workers=machine.workers,
-            metrics=Metrics(),
-            on_failure=self.failures.append,
+        return machine.server(
+            Broker, BrokerSettings.of(overrides | settings), self.disk, self.failures.append
         )
 
     async def stop_broker(self) -> None:
@@ -100,12 +93,7 @@ class World:
         """Return when the broker leads so many partitions."""
         await self.until(lambda: sum(partition.leads for partition in self.broker.partitions) == count)
 
-    async def until(self, condition: Callable[[], bool], *, within_s: float = 30.0) -> None:
-        """Return when the condition holds; fail when it does not within so much virtual time."""
-        deadline = self.client.clock.monotonic() + within_s
-        while not condition():
-            assert self.client.clock.monotonic() < deadline, "it never came about"
-            await self.client.clock.sleep(0.01)
+    until = staticmethod(until)
 
     def channel(self) -> Channel:
         return self.client.network.dial(self.broker.address)

@@ -40,15 +40,8 @@ class World:
     async def start(self) -> None:
         self.machine: Machine = self.simulation.machine("coordinator")
         self.metrics = Metrics()
-        self.coordinator = Coordinator(
-            self.settings,
-            clock=self.machine.clock,
-            rng=self.machine.rng,
-            disk=self.disk,
-            network=self.machine.network,
-            workers=self.machine.workers,
-            metrics=self.metrics,
-            on_failure=self.failures.append,
+        self.coordinator = self.machine.server(
+            Coordinator, self.settings, self.disk, self.failures.append, self.metrics
         )
         await self.machine.spawn(self.coordinator.start())
 

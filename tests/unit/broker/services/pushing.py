@@ -35,6 +35,7 @@ from tests.unit.broker.clients import make_batch
 from tests.unit.broker.log_manager.host import TOPIC_ID, Host, create
 from tests.unit.broker.replication.led import Pending, image
 from tests.unit.broker.simulated import as_test
+from tests.waiting import until
 
 ADDRESS = "broker:7201"
 CLUSTER_ID = "C" * 22
@@ -148,11 +149,7 @@ class Pushing:
         await client.send(ReplicateRequest(hello=FollowerHello(broker_id=broker_id, **said)))
         return client
 
-    async def until(self, condition: Callable[[], bool], *, within_s: float = 30.0) -> None:
-        deadline = self.machine.clock.monotonic() + within_s
-        while not condition():
-            assert self.machine.clock.monotonic() < deadline, "it never came about"
-            await self.machine.clock.sleep(0.01)
+    until = staticmethod(until)
 
 
 class FollowerClient:

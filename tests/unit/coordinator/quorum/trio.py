@@ -17,7 +17,6 @@ from streamkeep_common.methods import (
     TRANSFER_LEADERSHIP,
 )
 from streamkeep_common.seams import RpcError, UnaryMethod
-from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import CoordinatorSettings
 from streamkeep_coordinator.coordinator import Coordinator
 from streamkeep_coordinator.metadata import Decision
@@ -74,16 +73,7 @@ class Node:
 
     async def start(self) -> None:
         self.machine: Machine = self.simulation.machine(host(self.id))
-        self.coordinator = Coordinator(
-            self.settings,
-            clock=self.machine.clock,
-            rng=self.machine.rng,
-            disk=self.disk,
-            network=self.machine.network,
-            workers=self.machine.workers,
-            metrics=Metrics(),
-            on_failure=self.failures.append,
-        )
+        self.coordinator = self.machine.server(Coordinator, self.settings, self.disk, self.failures.append)
         await self.machine.spawn(self.coordinator.start())
         self.is_running = True
 
