@@ -139,6 +139,11 @@ class GroupReading:
         except TimeoutError:
             return
 
+    @property
+    def expects_partitions(self) -> bool:
+        """It has to join again, or has partitions whose start is not known yet."""
+        return bool(self._starting) or not self._session.membership.epoch
+
     def told(self) -> None:
         """The program has heard a notice, and done about it what it wanted."""
         self._holdings.end_notice()
@@ -272,6 +277,7 @@ class GroupReading:
         for each, reader in self._fetcher.readers.items():
             reader.withheld = not self._holdings.may_hand_out(each)
             self._fetcher.offer(reader)
+        self._fetcher.wake()  # whoever reads up to an end may have nothing more to wait for
         self._look()
         self._tell_waiters()
 
