@@ -27,6 +27,7 @@ from streamkeep_broker.services.producers import ProducersService
 from streamkeep_broker.services.replica_hashes import ReplicaHashesService
 from streamkeep_broker.services.replicate import ReplicateService
 from streamkeep_broker.services.service import broker_service, replication_service
+from streamkeep_broker.services.transaction_hosting import TransactionHosting
 from streamkeep_broker.streams import AutoResetEvent, cancel, run_watched
 from streamkeep_common.coordinators import CoordinatorAddresses
 from streamkeep_common.errors import ShuttingDownError, to_proto
@@ -93,6 +94,7 @@ class Broker:
         self.budget = self._make_budget()
         self._show_metrics()
         self._producers = self._make_producers_service()
+        self._transactions = self._make_transactions()
         self._produce = self._make_produce_service()
         self._fetch = self._make_fetch_service()
         self._replicate = self._make_replicate_service()
@@ -175,6 +177,7 @@ class Broker:
     def _make_produce_service(self) -> ProduceService:
         return ProduceService(
             partitions=self.partitions,
+            hosts=self._transactions.calls,
             budget=self.budget,
             clock=self._clock,
             unconfirmed=lambda: self.session.unconfirmed,
@@ -200,11 +203,23 @@ class Broker:
             observer=self.metrics.replicas,
         )
 
+    def _make_transactions(self) -> TransactionHosting:
+        return TransactionHosting(
+            self.settings,
+            partitions=self.partitions,
+            next_producer_id=self._producers.next_id,
+            network=self._network,
+            clock=self._clock,
+            rng=self._rng,
+            on_failure=self._on_failure,
+        )
+
     def _make_groups(self) -> GroupHosting:
         return GroupHosting(
             self.settings,
             partitions=self.partitions,
             session=self.session,
+            abort_transaction=self._transactions.calls.abort_for_group,
             clock=self._clock,
             on_failure=self._on_failure,
         )
@@ -225,6 +240,7 @@ class Broker:
             self._started.push_async_callback(self.logs.stop)
             services, listeners = self._services(), self.settings.all_listeners
             await self._listeners.start(self._network, listeners, services, lambda: self.watch.image)
+            self._started.push_async_callback(self._transactions.stop)
             self._started.push_async_callback(self._close_streams, self._listeners)
             self.replicas.start()
             self._started.push_async_callback(self.replicas.stop, self.settings.stop_timeout_ms / 2000)
@@ -234,7 +250,7 @@ class Broker:
             self._started.push_async_callback(self.watch.stop)
             await self.session.unfenced.wait()
             self._started.push_async_callback(self._leaving.leave)
-            for work in (self._producers.prefetch_ids(), self._groups.host.run()):
+            for work in (self._producers.prefetch_ids(), self._groups.host.run(), self._transactions.run()):
                 self._started.push_async_callback(cancel, run_watched(work, self._on_failure))
         except Exception:
             await self.stop()
@@ -358,6 +374,7 @@ class Broker:
         else:
             self._catching_up.image_changed(delta)
             self.metrics.replicas.image_changed(delta, self.settings.id)
+        self._transactions.image_changed(self.watch.image)
         self._groups.image_changed(self.watch.image)
         if self.session.fenced:
             self.session.report()
@@ -374,6 +391,7 @@ class Broker:
         return (
             clients,
             self._groups.service.service(),
+            self._transactions.service(self._groups.host),
             replication_service(replicate=self._replicate, hashes=hashes),
             settings_service(BROKER_SETTINGS, self.settings, self._origins),
             readiness(lambda: self.is_ready),

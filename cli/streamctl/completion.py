@@ -42,6 +42,11 @@ def groups(context: click.Context, _parameter: click.Parameter, incomplete: str)
     return _matching(context, incomplete, _group_names)
 
 
+def transactional_ids(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """The ids of transactional producers."""
+    return _matching(context, incomplete, _transactional_ids)
+
+
 def settings(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
     """NAME= of a topic's settings; behind that, the values that can be listed."""
     from streamkeep_common.settings import TOPIC_SETTINGS
@@ -92,6 +97,10 @@ async def _partition_names(cluster: Cluster) -> list[str]:
 
 async def _group_names(cluster: Cluster) -> list[str]:
     return [group.group for group in await cluster.admin.list_groups()]
+
+
+async def _transactional_ids(cluster: Cluster) -> list[str]:
+    return [each.transactional_id for each in await cluster.admin.list_transactions()]
 
 
 async def _broker_ids(cluster: Cluster) -> list[str]:

@@ -36,7 +36,13 @@ class CommandError(click.ClickException):
         self.exit_code = code  # type: ignore[misc]  # click declares it for the class; each failure has its own
 
 
-_NOT_FOUND = ("UNKNOWN_TOPIC", "UNKNOWN_PARTITION", "UNKNOWN_BROKER", "UNKNOWN_GROUP")
+_NOT_FOUND = (
+    "UNKNOWN_TOPIC",
+    "UNKNOWN_PARTITION",
+    "UNKNOWN_BROKER",
+    "UNKNOWN_GROUP",
+    "UNKNOWN_TRANSACTIONAL_ID",
+)
 _UNAVAILABLE = (
     "UNAVAILABLE",
     "TIMED_OUT",
@@ -51,6 +57,8 @@ _UNAVAILABLE = (
     "NOT_INITIALIZED",
     "SHUTTING_DOWN",
     "GROUP_LOADING",
+    "TRANSACTION_HOST_UNAVAILABLE",
+    "UNSTABLE_OFFSETS",
 )
 _USAGE = (
     "INVALID_TOPIC_NAME",

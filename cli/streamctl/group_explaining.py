@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 
 from streamctl.group_view import GroupView, member_names, partitions_of
 from streamctl.output import Table, counted
 from streamctl.units import seconds_text
 from streamkeep import TopicPartition
+from streamkeep.admin.transactions import OpenTransaction
 from streamkeep_proto.v1.groups_pb2 import (
     CLOSED_BY_PROGRAM,
     DISCONNECTED,
@@ -25,6 +26,8 @@ SILENT_S = 5.0
 """A member says something every 3 s."""
 WAIT_S = 1.0
 """Partitions change hands in less."""
+OPEN_S = 1.0
+"""A transaction that has been open for longer is named."""
 RECENT_S = 600.0
 """Who left longer ago is no news."""
 
@@ -40,20 +43,21 @@ _WHY_LEFT = {
 @dataclass(frozen=True, slots=True)
 class Cause:
     """What keeps a group from moving: its kind (members, processing, partitions, leader, rebalance,
-    retention, topics), whom or what it is about, and how."""
+    retention, topics, transaction), whom or what it is about, and how."""
 
     kind: str
     name: str
     problem: str
 
 
-def causes(view: GroupView, now_ms: int) -> list[Cause]:
+def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction] = ()) -> list[Cause]:
     """Nothing = it moves, or has read all there is."""
     return [
         *_of_members(view, now_ms),
         *_of_processing(view),
         *_of_rebalance(view),
         *_of_leaders(view),
+        *_of_transactions(view, transactions, now_ms),
         *_of_retention(view),
         *_of_topics(view),
         *_of_idle_members(view),
@@ -124,6 +128,22 @@ def _of_leaders(view: GroupView) -> Iterator[Cause]:
     for each in view.partitions:
         if not each.has_leader:
             yield Cause("leader", f"{each.topic}:{each.partition}", "has no leader: nobody can read it")
+
+
+def _of_transactions(
+    view: GroupView, transactions: Sequence[OpenTransaction], now_ms: int
+) -> Iterator[Cause]:
+    for transactional_id in view.info.pending_transactions:
+        yield Cause("transaction", transactional_id, "must end before partitions go to their next member")
+    for each in transactions:
+        open_ms = max(0, now_ms - each.start_time_ms)
+        if each.transactional_id is None or open_ms >= OPEN_S * 1_000:
+            yield Cause(
+                "transaction",
+                each.transactional_id or f"producer {each.producer_id}, hanging",
+                f"has been open for {_ago(open_ms)}, and stops read-committed readers of"
+                f" {_some([each.topic_partition])} at offset {each.first_offset}",
+            )
 
 
 def _of_retention(view: GroupView) -> Iterator[Cause]:

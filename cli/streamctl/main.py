@@ -30,6 +30,10 @@ COMMANDS = {
         "streamctl.commands.group:group",
         "Show consumer groups and how far they are; reset and delete them.",
     ),
+    "transaction": LazyCommand(
+        "streamctl.commands.transaction:transaction",
+        "Show transactions, find those that hold readers up, and abort them.",
+    ),
     "config": LazyCommand(
         "streamctl.commands.config:config", "Show what may be set of topics and servers, and what is."
     ),

@@ -89,6 +89,20 @@ _GROUP_LAG: dict[str, Shape] = {
         }
     ],
 }
+_PRODUCER: dict[str, Shape] = {"producer_id": "number", "producer_epoch": "number"}
+_TRANSACTION: Shape = {
+    "transactional_id": "text",
+    "state": "text",
+    "number": "number",
+    **_PRODUCER,
+    "client": "text",
+    "address": "text",
+    "timeout_ms": "number",
+    "started_ms": "number?",
+    "aborted_by": "text?",
+    "partitions": ["text"],
+    "groups": ["text"],
+}
 _GROUP_MEMBER: Shape = {
     "member": "text",
     "instance": "text?",
@@ -258,6 +272,19 @@ SHAPES: Mapping[str, Shape] = {
         }
     ],
     "group delete": ["text"],
+    "transaction list": [_TRANSACTION],
+    "transaction describe": _TRANSACTION,
+    "transaction find-hanging": [
+        {
+            "topic": "text",
+            "partition": "number",
+            "first_offset": "number",
+            **_PRODUCER,
+            "started_ms": "number",
+            "transactional_id": "text?",
+        }
+    ],
+    "transaction abort": [{"transactional_id": "text?", **_PRODUCER}],
     "config list": [_SETTING],
     "config describe": [_SETTING],
     "config show": [

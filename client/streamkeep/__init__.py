@@ -35,6 +35,7 @@ if typing.TYPE_CHECKING:
     from streamkeep.producer.metrics import ProducerMetrics
     from streamkeep.producer.producer import Producer
     from streamkeep.producer.record import ProducerRecord
+    from streamkeep.producer.transaction import Transaction
     from streamkeep.topic_partition import TopicPartition
 
 _MODULES = {
@@ -56,6 +57,7 @@ _MODULES = {
     "RecordMetadata": "streamkeep.producer.delivery",
     "StreamkeepError": "streamkeep.errors",
     "TopicPartition": "streamkeep.topic_partition",
+    "Transaction": "streamkeep.producer.transaction",
     "errors": "streamkeep.errors",
 }
 
@@ -78,6 +80,7 @@ __all__ = [
     "RecordMetadata",
     "StreamkeepError",
     "TopicPartition",
+    "Transaction",
     "errors",
 ]
 

@@ -49,12 +49,16 @@ def partition_of_group(group: str) -> int:
     return (murmur2(group.encode()) & 0x7FFFFFFF) % OFFSETS_PARTITIONS
 
 
-def partition_of_transactional_id(transactional_id: str) -> int:
-    """The partition of `__transaction_state` whose leader is the id's host. InvalidRequestError if the id is
-    not allowed."""
+def check_transactional_id(transactional_id: str) -> None:
+    """InvalidRequestError unless a transactional id may be called so."""
     if not 1 <= len(transactional_id) <= MAX_TRANSACTIONAL_ID or not transactional_id.isprintable():
         raise InvalidRequestError(
             f"a transactional id has 1 to {MAX_TRANSACTIONAL_ID} printable characters, "
             f"not {transactional_id[:40]!r}"
         )
+
+
+def partition_of_transactional_id(transactional_id: str) -> int:
+    """The partition of `__transaction_state` whose leader is the id's host. The id is checked first."""
+    check_transactional_id(transactional_id)
     return (murmur2(transactional_id.encode()) & 0x7FFFFFFF) % TRANSACTIONS_PARTITIONS

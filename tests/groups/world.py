@@ -190,6 +190,7 @@ class GroupWorld:
         self.members: dict[str, HandMember] = {}
         self.on_told: Callable[[HandMember, MemberResponse], None] = lambda *_: None
         self.on_ended: Callable[[HandMember, StreamkeepError | None], None] = lambda *_: None
+        self.on_abort: Callable[[str], None] = lambda _: None
         self.is_sure = True
         self.epoch = 0
         self.take_over()
@@ -204,6 +205,7 @@ class GroupWorld:
             rules=rules,
             is_sure=lambda: self.is_sure,
             takeover_s=lambda: TAKEOVER_S,
+            abort_transaction=self._abort_transaction,
         )
         self.host.image_changed(self.image)
         for partition in range(50):
@@ -213,6 +215,9 @@ class GroupWorld:
                 self.host.replay(partition, _columns(records))
         for partition in range(50):
             self.host.loaded(partition)
+
+    async def _abort_transaction(self, transactional_id: str, _incarnation_id: bytes) -> None:
+        self.on_abort(transactional_id)
 
     def lose_host(self) -> None:
         """Its broker leads no more; what was not stored is lost."""

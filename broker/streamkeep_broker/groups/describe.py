@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from streamkeep_broker.groups.dividing import choose_assignor, subscribed_topics
 from streamkeep_broker.groups.group import Group, Member, Offset, Partition
+from streamkeep_broker.groups.pending_offsets import blocking_transactions
 from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.records import as_columns
 from streamkeep_broker.groups.topics import Topics
@@ -82,6 +83,9 @@ def describe_group(
         ],
         departures=group.record.departures,
         missing_topics=sorted(named - found.keys()),
+        pending_transactions=sorted(
+            {each for member in members for each in blocking_transactions(group, member)}
+        ),
         idle_patterns=sorted(each for each in patterns if not topics.matched(each)),
     )
 

@@ -13,6 +13,7 @@ from streamkeep_broker.groups.records import Change, as_columns
 from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_proto.v1.group_records_pb2 import (
     ConsumerMemberRecord,
+    GroupProducerRecord,
     GroupRecord,
     MemberAssignmentRecord,
     OffsetKey,
@@ -60,7 +61,7 @@ class Member:
 class Group:
     """One group; fields as in GroupRecord. Without a record it has only offsets."""
 
-    __slots__ = ("holders", "instances", "members", "name", "offsets", "record", "unclaimed")
+    __slots__ = ("holders", "instances", "members", "name", "offsets", "producers", "record", "unclaimed")
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -71,6 +72,8 @@ class Group:
         self.holders: dict[Partition, str] = {}
         """Who has each partition, by member id."""
         self.offsets: dict[Partition, Offset] = {}
+        self.producers: dict[int, GroupProducerRecord] = {}
+        """By producer id, the transactional producers that commit for it."""
         self.unclaimed: dict[str, MemberAssignmentRecord] = {}
         """By member id, what stands in a compacted log before the record of its member."""
 
@@ -94,7 +97,24 @@ class Group:
     @property
     def is_forgotten(self) -> bool:
         """Nothing is known of it."""
-        return not (self.members or self.offsets or self.unclaimed or self.record.ByteSize())
+        return not (
+            self.members or self.offsets or self.producers or self.unclaimed or self.record.ByteSize()
+        )
+
+    @property
+    def unstable(self) -> dict[Partition, str]:
+        """The partitions with pending offsets, each with the transactional id that holds them."""
+        return {
+            each: record.transactional_id
+            for record in self.producers.values()
+            for each in pending_partitions(record)
+        }
+
+    def set_producer(self, producer_id: int, record: GroupProducerRecord | None) -> None:
+        if record is None:
+            self.producers.pop(producer_id, None)
+        else:
+            self.producers[producer_id] = record
 
     def hold(self, member: Member, record: MemberAssignmentRecord) -> None:
         """The member has and shall have this, instead of what it had."""
@@ -173,6 +193,8 @@ class Groups:
                 _set_offset(group, key.offset, None if value is None else value.offset)
             elif kind == "group":
                 group.record = GroupRecord() if value is None else value.group
+            elif kind == "producer":
+                group.set_producer(key.producer.producer_id, None if value is None else value.producer)
             elif kind == "member":
                 group.set_member(key.member.member_id, None if value is None else value.consumer_member)
             else:
@@ -194,6 +216,11 @@ def assignment_record(
     for topic_id, numbers in as_columns(target):
         record.target.add(topic_id=topic_id, partitions=numbers)
     return record
+
+
+def pending_partitions(record: GroupProducerRecord) -> list[Partition]:
+    """Those for which the producer's transaction holds offsets."""
+    return [(topic.topic_id, item.partition) for topic in record.pending for item in topic.partitions]
 
 
 def _set_offset(group: Group, key: OffsetKey, record: OffsetRecord | None) -> None:

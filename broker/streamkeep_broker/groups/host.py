@@ -15,6 +15,7 @@ from typing import Protocol
 from streamkeep_broker.groups.hosted import GroupRules, HostedGroups
 from streamkeep_broker.groups.membership import check_name
 from streamkeep_broker.groups.offsets import expire
+from streamkeep_broker.groups.orphans import AbortTransaction
 from streamkeep_broker.groups.records import from_record
 from streamkeep_broker.groups.topics import Topics
 from streamkeep_common.errors import (
@@ -59,6 +60,7 @@ class GroupHost:
         rules: GroupRules,
         is_sure: Callable[[], bool],
         takeover_s: Callable[[], float],
+        abort_transaction: AbortTransaction,
     ) -> None:
         self.topics = Topics()
         self.clock = clock
@@ -66,6 +68,7 @@ class GroupHost:
         self._rules = rules
         self._is_sure = is_sure
         self._takeover_s = takeover_s
+        self._abort_transaction = abort_transaction
         self._hosted: dict[int, HostedGroups] = {}
         self._unknown: dict[int, UnsupportedFeatureError] = {}
         """Partitions with records that this build does not understand."""
@@ -128,7 +131,12 @@ class GroupHost:
         """This broker is the host of the partition's groups as soon as it has read them."""
         append = partial(self._log.append, partition, leader_epoch=leader_epoch)
         self._hosted[partition] = HostedGroups(
-            append, topics=self.topics, clock=self.clock, rules=self._rules, is_sure=self._is_sure
+            append,
+            topics=self.topics,
+            clock=self.clock,
+            rules=self._rules,
+            is_sure=self._is_sure,
+            abort_transaction=self._abort_transaction,
         )
 
     def replay(self, partition: int, records: RecordColumns) -> None:

@@ -26,6 +26,8 @@ from streamkeep_broker.groups.membership import (
     raise_epoch,
     resubscribe,
 )
+from streamkeep_broker.groups.orphans import AbortTransaction, OrphanAborts
+from streamkeep_broker.groups.pending_offsets import blocking_transactions
 from streamkeep_broker.groups.presence import MemberStream, Presence
 from streamkeep_broker.groups.records import Change
 from streamkeep_broker.groups.store import Append, GroupStore
@@ -73,6 +75,7 @@ class HostedGroups:
         clock: Clock,
         rules: GroupRules,
         is_sure: Callable[[], bool],
+        abort_transaction: AbortTransaction,
     ) -> None:
         self.store = GroupStore(append, on_change=self._changed)
         self.is_loaded = False
@@ -84,6 +87,9 @@ class HostedGroups:
         self._is_sure = is_sure
         self._divisions = Divisions(self._divide, clock)
         self._topics_are_due = False
+        self._orphans = OrphanAborts(self.store, abort_transaction)
+        self._withheld: dict[str, dict[str, None]] = {}
+        """By group, the members whose assignments wait for a transaction to end."""
 
     # --- the host's own life ---
 
@@ -102,6 +108,7 @@ class HostedGroups:
         """Another broker is the host now, or nobody: members hear `error`."""
         self.is_loaded = False
         self._divisions.stop()
+        self._orphans.stop()
         self.store.answers.end(error)
         for presence in self.presences.values():
             if presence.stream is not None:
@@ -114,6 +121,7 @@ class HostedGroups:
             self.check_member(group, member_id)
         for each in list(self.store.groups):
             self._divisions.due(each)
+            self._orphans.start(each)
         if self._topics_are_due:
             self.topics_changed()
 
@@ -133,6 +141,7 @@ class HostedGroups:
             self._dismiss(
                 name, replaced, FencedInstanceError(f"{request.instance_id} has joined {name} again")
             )
+            self._orphans.start(group)
         group, member, presence = self._find(name, member_id)
         if presence.stream is not None:
             presence.stream.end(UnavailableError("the member has a newer session"))
@@ -215,6 +224,7 @@ class HostedGroups:
         self._dismiss(
             group.name, member.member_id, UnknownMemberError(f"{group.name} went on without this member")
         )
+        self._orphans.start(group)
         self._divisions.due(group)
 
     def _dismiss(self, group: str, member_id: str, error: StreamkeepError) -> None:
@@ -273,8 +283,19 @@ class HostedGroups:
         if value is not None and key.WhichOneof("key") == "assignment":
             group, member, _ = self._find(key.assignment.group, key.assignment.member_id)
             self._tell_assignment(group, member)
+        elif self._withheld and key.WhichOneof("key") == "producer":
+            self._tell_withheld(key.producer.group)
+
+    def _tell_withheld(self, name: str) -> None:
+        group = self.store.groups.get(name)
+        for member_id in self._withheld.pop(name, ()):
+            if group is not None and member_id in group.members:
+                self._tell_assignment(group, group.members[member_id])
 
     def _tell_assignment(self, group: Group, member: Member) -> None:
+        if blocking_transactions(group, member):
+            self._withheld.setdefault(group.name, {})[member.member_id] = None
+            return
         presence = self._find(group.name, member.member_id)[2]
         number = presence.list_anew(member, self._clock.monotonic())
         if presence.stream is not None and number is not None:

@@ -7,6 +7,7 @@ raises the group epoch; `dividing` then says what that means.
 from __future__ import annotations
 
 from streamkeep_broker.groups.group import Group, Member, assignment_record
+from streamkeep_broker.groups.pending_offsets import untie_idle
 from streamkeep_broker.groups.records import Change, assignment_change, group_change, member_change
 from streamkeep_broker.groups.topics import check_subscription
 from streamkeep_common.errors import (
@@ -19,7 +20,14 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.limits import MAX_GROUP_MEMBERS, MAX_GROUP_NAME, MAX_MEMBER_ID
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord, GroupRecord
-from streamkeep_proto.v1.groups_pb2 import REPLACED, Departure, JoinGroup, LeaveReason, Subscription
+from streamkeep_proto.v1.groups_pb2 import (
+    CLOSED_BY_PROGRAM,
+    REPLACED,
+    Departure,
+    JoinGroup,
+    LeaveReason,
+    Subscription,
+)
 
 CONSUMER = "consumer"
 """The protocol type of members that the host gives their partitions."""
@@ -97,6 +105,7 @@ def leave(group: Group, member: Member, reason: LeaveReason.ValueType, *, now_ms
     empty_since_ms = now_ms if len(group.members) == 1 else 0
     return [
         raise_epoch(group, departure=gone, empty_since_ms=empty_since_ms),
+        *(untie_idle(group, member) if reason == CLOSED_BY_PROGRAM else ()),
         *_forget(group, member),
     ]
 

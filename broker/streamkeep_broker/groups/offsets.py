@@ -6,11 +6,11 @@ epoch under which it has held it without a break: else another member may have b
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from streamkeep_broker.groups.group import Group, Member, Partition
-from streamkeep_broker.groups.records import Change, group_change, offset_change
+from streamkeep_broker.groups.records import Change, group_change, offset_change, producer_change
 from streamkeep_broker.groups.topics import Topics
 from streamkeep_common.errors import (
     FencedMemberEpochError,
@@ -23,12 +23,16 @@ from streamkeep_common.errors import (
     UnknownMemberError,
     UnknownPartitionError,
     UnknownTopicError,
+    UnstableOffsetsError,
     to_proto,
 )
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
+
+PRODUCER_RETENTION_MS = 10 * 60_000
+"""The record of a producer without a member only refuses late offsets, which are late by seconds at most."""
 
 
 class Commit(NamedTuple):
@@ -49,6 +53,7 @@ def commit(
 ) -> Commit:
     """Those that may be committed. Without a member the group must have none: see `check_committer`."""
     changes, failures = [], []
+    unstable = group.unstable
     for topic in offsets:
         for item in topic.partitions:
             partition = (topic.topic_id, item.partition)
@@ -56,19 +61,29 @@ def commit(
                 _check_offset(image, partition, item)
                 if member is not None:
                     _check_holds(group, member, partition, member_epoch)
+                if unstable:
+                    check_stable(unstable, [partition])
             except StreamkeepError as error:
                 failures.append(
                     CommitFailure(topic_id=topic.topic_id, partition=item.partition, error=to_proto(error))
                 )
                 continue
-            record = OffsetRecord(
-                offset=item.offset,
-                leader_epoch=item.leader_epoch,
-                metadata=item.metadata,
-                commit_time_ms=now_ms,
-            )
-            changes.append(offset_change(group.name, *partition, record))
+            changes.append(offset_change(group.name, *partition, offset_record(item, now_ms)))
     return Commit(changes, failures)
+
+
+def offset_record(item: PartitionOffset, now_ms: int) -> OffsetRecord:
+    """A committed offset as it is stored."""
+    return OffsetRecord(
+        offset=item.offset, leader_epoch=item.leader_epoch, metadata=item.metadata, commit_time_ms=now_ms
+    )
+
+
+def check_stable(unstable: Mapping[Partition, str], partitions: Iterable[Partition] | None = None) -> None:
+    """UnstableOffsetsError if a marker may still change the offset of one of these partitions, or of any."""
+    for each in unstable if partitions is None else partitions:
+        if each in unstable:
+            raise UnstableOffsetsError(f"a transaction of '{unstable[each]}' holds offsets of the group")
 
 
 def check_committer(group: Group, member_id: str) -> Member | None:
@@ -94,6 +109,7 @@ def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: 
     for topic in partitions:
         if topic.topic_id in read:
             raise GroupSubscribedError(f"members of {group.name} read {topics.name_of(topic.topic_id)}")
+        check_stable(group.unstable, ((topic.topic_id, number) for number in topic.partitions))
         changes += [
             offset_change(group.name, topic.topic_id, number, None)
             for number in topic.partitions
@@ -106,8 +122,10 @@ def delete_group(group: Group) -> list[Change]:
     """Forget the group and its offsets. GroupNotEmptyError while it has members."""
     if group.members:
         raise GroupNotEmptyError(f"group {group.name} has {len(group.members)} members")
-    offsets = [offset_change(group.name, *partition, None) for partition in group.offsets]
-    return [*offsets, group_change(group.name, None)] if group.record.ByteSize() else offsets
+    check_stable(group.unstable)
+    changes = [offset_change(group.name, *partition, None) for partition in group.offsets]
+    changes += [producer_change(group.name, producer_id, None) for producer_id in group.producers]
+    return [*changes, group_change(group.name, None)] if group.record.ByteSize() else changes
 
 
 def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> list[Change]:
@@ -127,6 +145,10 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
         or (partition[0] not in read and now_ms - max(offset.commit_time_ms, since_ms) >= retention_ms)
     ]
     changes = [offset_change(group.name, *partition, None) for partition in expired]
+    for producer_id, record in group.producers.items():
+        kept_ms = retention_ms if record.member_id else PRODUCER_RETENTION_MS
+        if not record.pending and now_ms - record.updated_ms >= kept_ms:
+            changes.append(producer_change(group.name, producer_id, None))
     is_idle = not group.members and now_ms - since_ms >= retention_ms
     if is_idle and group.record.ByteSize() and len(expired) == len(group.offsets):
         changes.append(group_change(group.name, None))

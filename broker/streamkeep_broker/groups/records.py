@@ -16,6 +16,8 @@ from streamkeep_common.errors import UnsupportedFeatureError
 from streamkeep_proto.v1.group_records_pb2 import (
     ConsumerMemberRecord,
     GroupKey,
+    GroupProducerKey,
+    GroupProducerRecord,
     GroupRecord,
     GroupRecordKey,
     GroupRecordValue,
@@ -50,6 +52,12 @@ def offset_change(group: str, topic_id: bytes, partition: int, record: OffsetRec
     """How far the group is in a partition."""
     value = None if record is None else GroupRecordValue(offset=record)
     return GroupRecordKey(offset=OffsetKey(group=group, topic_id=topic_id, partition=partition)), value
+
+
+def producer_change(group: str, producer_id: int, record: GroupProducerRecord | None) -> Change:
+    """What the group knows of a transactional producer."""
+    value = None if record is None else GroupRecordValue(producer=record)
+    return GroupRecordKey(producer=GroupProducerKey(group=group, producer_id=producer_id)), value
 
 
 def to_record(change: Change) -> tuple[bytes, bytes | None]:

@@ -10,11 +10,13 @@ from functools import partial
 from streamkeep_broker.groups.answers import Answers
 from streamkeep_broker.groups.group import Groups
 from streamkeep_broker.groups.records import Change, group_change, to_record
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import StreamkeepError, TimedOutError
 from streamkeep_common.limits import MIB
 
 BATCH_BYTES = MIB
 """Changes beyond this are appended in several batches, of which the last may be missing after a crash."""
+STORED_TIMEOUT_S = 4.0
+"""While too few replicas are in sync nothing can be said that may still change."""
 
 Append = Callable[[Sequence[tuple[bytes, bytes | None]]], "asyncio.Future[int]"]
 """Raises StreamkeepError if nothing was appended. The future is done when the records are stored, in order.
@@ -42,6 +44,25 @@ class GroupStore:
             self.groups.apply(batch)
             for change in batch:
                 self._on_change(change)
+
+    async def wait_until_stored(self) -> None:
+        """Wait for all that was appended so far."""
+        stored: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def settle(error: StreamkeepError | None) -> None:
+            if stored.done():
+                return
+            if error is None:
+                stored.set_result(None)
+            else:
+                stored.set_exception(error)
+
+        self.answers.when_stored(partial(settle, None), settle)
+        try:
+            async with asyncio.timeout(STORED_TIMEOUT_S):
+                await stored
+        except TimeoutError:
+            raise TimedOutError("replicas are missing that must have this first") from None
 
     def settle_doubt(self) -> None:
         """After a failure nobody knows whether all is stored. Once the next record is, all before it are,

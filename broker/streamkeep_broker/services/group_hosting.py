@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.groups.hosted import GroupRules
+from streamkeep_broker.groups.orphans import AbortTransaction
 from streamkeep_broker.metadata.session import Session
 from streamkeep_broker.replication.internal_topic import InternalTopic
 from streamkeep_broker.replication.partitions import Partitions
@@ -25,6 +26,7 @@ class GroupHosting:
         *,
         partitions: Partitions,
         session: Session,
+        abort_transaction: AbortTransaction,
         clock: Clock,
         on_failure: Callable[[Exception], None],
     ) -> None:
@@ -41,6 +43,7 @@ class GroupHosting:
             rules=rules,
             is_sure=lambda: not session.unconfirmed,
             takeover_s=lambda: session.timeout_s,
+            abort_transaction=abort_transaction,
         )
         self.service = GroupsService(self.host)
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from functools import partial
 from heapq import nsmallest
 from typing import TypeVar
 
@@ -16,7 +15,7 @@ from streamkeep_broker.groups.describe import describe_group, list_group, list_o
 from streamkeep_broker.groups.group import Group
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.groups.hosted import HostedGroups
-from streamkeep_broker.groups.offsets import delete_group, delete_offsets
+from streamkeep_broker.groups.offsets import check_stable, delete_group, delete_offsets
 from streamkeep_broker.services.limits import MAX_PARTITIONS_PER_REQUEST
 from streamkeep_broker.services.member_session import MemberServerStream, MemberSession, find_hint
 from streamkeep_common import methods
@@ -24,7 +23,6 @@ from streamkeep_common.errors import (
     NotLeaderError,
     ShuttingDownError,
     StreamkeepError,
-    TimedOutError,
     UnknownGroupError,
     to_proto,
 )
@@ -52,8 +50,6 @@ from streamkeep_proto.v1.groups_pb2 import (
 
 MAX_GROUPS_PER_REQUEST = 1_000
 MAX_LISTED = 10_000
-STORED_TIMEOUT_S = 4.0
-"""While too few replicas are in sync nothing can be said that may still change."""
 
 T = TypeVar("T")
 
@@ -128,14 +124,18 @@ class GroupsService:
     async def fetch_offsets(self, request: FetchOffsetsRequest, _call: CallInfo) -> FetchOffsetsResponse:
         """Of each group asked for, in the request's order."""
         _check_size("groups", len(request.groups), MAX_GROUPS_PER_REQUEST)
-        return FetchOffsetsResponse(groups=[await self._fetch(each) for each in request.groups])
+        return FetchOffsetsResponse(
+            groups=[await self._fetch(each, require_stable=request.require_stable) for each in request.groups]
+        )
 
-    async def _fetch(self, asked: GroupPartitions) -> GroupOffsets:
+    async def _fetch(self, asked: GroupPartitions, *, require_stable: bool) -> GroupOffsets:
         offsets = GroupOffsets(group=asked.group)
 
         def fetch(hosted: HostedGroups) -> None:
             group = _existing(hosted, asked.group)
             named = [(topic.topic_id, number) for topic in asked.topics for number in topic.partitions]
+            if require_stable:
+                check_stable(group.unstable, named or None)
             offsets.topics.extend(list_offsets(group, named or group.offsets, self._host.topics))
 
         error = await self._answer(asked.group, fetch)
@@ -167,7 +167,7 @@ class GroupsService:
         )
         try:
             for hosted in self._host:
-                await _stored(hosted)
+                await hosted.store.wait_until_stored()
         except StreamkeepError as error:
             return ListGroupsResponse(error=to_proto(error))
         return response
@@ -210,7 +210,7 @@ class GroupsService:
             try:
                 act(hosted)
             finally:  # a refusal, too, speaks of what must be stored first
-                await _stored(hosted)
+                await hosted.store.wait_until_stored()
         except StreamkeepError as error:
             told = to_proto(error)
             if isinstance(error, NotLeaderError):
@@ -224,26 +224,6 @@ def _existing(hosted: HostedGroups, name: str) -> Group:
     if group is None:
         raise UnknownGroupError(f"there is no group {name}")
     return group
-
-
-async def _stored(hosted: HostedGroups) -> None:
-    """Wait for all that was appended so far."""
-    stored: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    def settle(error: StreamkeepError | None) -> None:
-        if stored.done():
-            return
-        if error is None:
-            stored.set_result(None)
-        else:
-            stored.set_exception(error)
-
-    hosted.store.answers.when_stored(partial(settle, None), settle)
-    try:
-        async with asyncio.timeout(STORED_TIMEOUT_S):
-            await stored
-    except TimeoutError:
-        raise TimedOutError("replicas are missing that must have this first") from None
 
 
 def _check_size(what: str, size: int, most: int) -> None:

@@ -75,7 +75,7 @@ class ProduceService(StreamService):
         clock: Clock,
         unconfirmed: Callable[[], bool],
         observer: Observer,
-        hosts: TransactionHosts | None = None,
+        hosts: TransactionHosts,
     ) -> None:
         super().__init__(observer.produce_streams)
         self.partitions = partitions

@@ -18,7 +18,7 @@ from typing import NamedTuple, Protocol
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.pending_appends import PendingAppend
-from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnsupportedFeatureError
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError
 from streamkeep_common.seams import Clock
 from streamkeep_common.seams.tasks import start_task
 from streamkeep_proto.v1.broker_pb2 import PartitionBatch
@@ -65,7 +65,7 @@ class TransactionalWrites:
     it took long."""
 
     def __init__(
-        self, hosts: TransactionHosts | None, in_turn: Callable[[Callable[[], None]], Awaitable[object]]
+        self, hosts: TransactionHosts, in_turn: Callable[[Callable[[], None]], Awaitable[object]]
     ) -> None:
         self._hosts = hosts
         self._in_turn = in_turn
@@ -114,8 +114,6 @@ class TransactionalWrites:
     async def _register(self, transaction: _Transaction) -> None:
         partitions = self._unregistered.pop(transaction)
         try:
-            if self._hosts is None:
-                raise UnsupportedFeatureError("this broker has no transactions")
             await self._hosts.register(*transaction, [each.log.key for each in partitions])
         except StreamkeepError as error:
             for partition in partitions:

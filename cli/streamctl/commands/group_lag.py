@@ -61,16 +61,24 @@ def explain(invocation: Invocation, /, *, name: str) -> None:
 
     Looked at are its members and whether they live, programs that have stopped processing, partitions that
     one member waits for and another has not let go of, partitions without a leader, members for which no
-    partition is left, records that were deleted before the group had read them, and topics that do not exist.
+    partition is left, records that were deleted before the group had read them, topics that do not exist,
+    and open transactions that hold the last stable offset.
     """
     from streamctl.cluster import ask
     from streamctl.group_explaining import causes, causes_fields, causes_table, verdict
     from streamctl.group_view import view_group
+    from streamkeep import StreamkeepError
     from streamkeep_common.seams.real.clock import RealClock
 
     async def work(cluster: Cluster) -> tuple[GroupView, list[Cause]]:
         view = await view_group(cluster, name)
-        return view, causes(view, RealClock().now_ms())
+        behind = [(each.topic, each.partition) for each in view.partitions if each.lag]
+        try:
+            transactions = await cluster.admin.list_open_transactions(behind)
+        except StreamkeepError as error:
+            note(f"Open transactions are left out: {error}")
+            transactions = []
+        return view, causes(view, RealClock().now_ms(), transactions)
 
     view, found = ask(invocation, work)
     if found or invocation.is_data:

@@ -14,10 +14,10 @@ from __future__ import annotations
 
 from streamkeep.admin.groups import GroupAdmin
 from streamkeep.admin.quorum import QuorumAdmin
-from streamkeep.admin.records import RecordsAdmin
 from streamkeep.admin.replicas import ReplicaAdmin
 from streamkeep.admin.settings import SettingsAdmin
 from streamkeep.admin.topics import TopicAdmin
+from streamkeep.admin.transactions import TransactionAdmin
 from streamkeep.coordinators import Whom
 from streamkeep_common.methods import DESCRIBE_FEATURES, UPGRADE_FEATURES
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -28,7 +28,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 
-class Admin(TopicAdmin, SettingsAdmin, RecordsAdmin, GroupAdmin, ReplicaAdmin, QuorumAdmin):
+class Admin(TopicAdmin, SettingsAdmin, TransactionAdmin, GroupAdmin, ReplicaAdmin, QuorumAdmin):
     """Manages topics and groups, looks into the cluster, moves replicas, and changes the quorum.
 
     `bootstrap` names coordinators ("host:port", several with commas or as a list), or is a `Client` to share.

@@ -113,6 +113,14 @@ class Admin(Handle):
     alter_group_offsets = _blocking(AsyncioAdmin.alter_group_offsets)
     delete_group_offsets = _blocking(AsyncioAdmin.delete_group_offsets)
 
+    # --- transactions ---
+
+    list_transactions = _blocking(AsyncioAdmin.list_transactions)
+    describe_transaction = _blocking(AsyncioAdmin.describe_transaction)
+    abort_transaction = _blocking(AsyncioAdmin.abort_transaction)
+    list_open_transactions = _blocking(AsyncioAdmin.list_open_transactions)
+    abort_hanging_transaction = _blocking(AsyncioAdmin.abort_hanging_transaction)
+
     # --- replicas compared ---
 
     replica_sizes = _blocking(AsyncioAdmin.replica_sizes)

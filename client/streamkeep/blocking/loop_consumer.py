@@ -93,6 +93,14 @@ class LoopConsumer(Consumer[Any, Any]):
 
     async def settle(self) -> None:
         """Put back what nobody took. A failure that nobody heard of is behind us all the same."""
+        self._put_back_arrived()
+
+    def _rewind(self) -> None:
+        if not self._closed:
+            self._put_back_arrived()
+        super()._rewind()
+
+    def _put_back_arrived(self) -> None:
         batches, self.arrived = self.arrived, ()
         for batch in reversed(batches):
             self._put_back(batch)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Self, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, Self, Unpack, overload
 
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.delivery import Deliveries, Delivery, delivery_of
@@ -14,6 +16,7 @@ from streamkeep.blocking.handle import Handle
 from streamkeep.blocking.pump import LoopProducer, Pump
 from streamkeep.blocking.staged_records import Columns, Row
 from streamkeep.blocking.staging import Staging
+from streamkeep.blocking.transaction import Transaction
 from streamkeep.producer.arguments import (
     HeadersArgument,
     check_size,
@@ -25,15 +28,18 @@ from streamkeep.producer.arguments import (
 from streamkeep.producer.encoding import RecordEncoder
 from streamkeep.producer.interceptors import Passage, ProducerInterceptor
 from streamkeep.producer.metrics import ProducerMetrics
-from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerArguments
+from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerArguments, options_of
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.user_values import partition_number
-from streamkeep_common.errors import BufferFullError, UnknownPartitionError
+from streamkeep_common.errors import BufferFullError, StreamkeepError, UnknownPartitionError
 from streamkeep_common.limits import MIB
 from streamkeep_common.partitioning import Partitioner
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
+
+if TYPE_CHECKING:
+    from streamkeep.blocking.consumer import Consumer
 
 _INTERRUPTED_CLOSE_MS = 1_000
 """How long a block that is left by Ctrl-C still delivers; another Ctrl-C ends that, too."""
@@ -105,24 +111,20 @@ class Producer(Handle, Generic[K, V]):
         delivery_timeout_ms: int = 120_000,
         max_in_flight: int = 5,
         partitioner: Partitioner = "murmur2",
+        transactional_id: str = "",
+        transaction_timeout_ms: int = 60_000,
+        client_id: str = "",
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> None:
+        options = options_of(locals())
         self._on_loop: LoopProducer = LoopProducer(
-            on_loop(bootstrap),
-            linger_ms=linger_ms,
-            batch_bytes=batch_bytes,
-            buffer_bytes=buffer_bytes,
-            compression=compression,
-            delivery_timeout_ms=delivery_timeout_ms,
-            max_in_flight=max_in_flight,
-            partitioner=partitioner,
-            network=network,
-            clock=clock,
-            rng=rng,
+            on_loop(bootstrap), network=network, clock=clock, rng=rng, **options
         )
-        self._staging = Staging(max(1, min(_STAGED_BYTES, buffer_bytes // _STAGED_PART)))
+        self._staging = Staging(
+            max(1, min(_STAGED_BYTES, buffer_bytes // _STAGED_PART)), is_paused=bool(transactional_id)
+        )
         self._pump = Pump(self._on_loop, self._staging)
         self._encoder = RecordEncoder(key_serializer, value_serializer)
         self._interceptors = tuple(interceptors)
@@ -131,7 +133,11 @@ class Producer(Handle, Generic[K, V]):
         super().__init__(self._pump, on_fork=self._staging.forget)
 
     def __enter__(self) -> Self:
-        self.start()
+        try:
+            self.start()
+        except StreamkeepError:
+            self.close()
+            raise
         return self
 
     def __exit__(
@@ -141,7 +147,7 @@ class Producer(Handle, Generic[K, V]):
         self.close(timeout_ms=_INTERRUPTED_CLOSE_MS if interrupted else None)
 
     def start(self) -> None:
-        """Make it ready; connections are made when they are needed. Raises ClosedError after `close`."""
+        """Make it ready, as `streamkeep.Producer.start` does. Raises ClosedError after `close`."""
         self._call(self._pump.start)
         self._is_started = True
 
@@ -243,6 +249,29 @@ class Producer(Handle, Generic[K, V]):
         if staged.refusal is not None:
             raise staged.refusal
         return Deliveries([delivery_of(staged, index) for index in range(len(values))])
+
+    @contextmanager
+    def transaction(
+        self, consumer: Consumer[Any, Any] | None = None
+    ) -> Generator[Transaction[K, V], None, None]:
+        """A transaction for `with`: it commits at the end of the block, and an exception aborts it. See
+        `begin_transaction`."""
+        transaction = self.begin_transaction(consumer)
+        state = transaction._state
+        try:
+            yield transaction
+        except BaseException as error:
+            self._call(self._pump.end_transaction, state, partial(state.leave, error), drop=True)
+            raise
+        self._call(self._pump.end_transaction, state, partial(state.leave, None))
+
+    def begin_transaction(self, consumer: Consumer[Any, Any] | None = None) -> Transaction[K, V]:
+        """As `streamkeep.Producer.begin_transaction`. What any thread sends until its end belongs to it. End
+        it in the thread that reads the consumer."""
+        self._check_started()
+        return Transaction(
+            self, self._call(self._pump.begin_transaction, None if consumer is None else consumer._on_loop)
+        )
 
     def flush(self) -> None:
         """Send what is buffered now and wait until each of those records is acknowledged or has failed.

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from collections.abc import Awaitable, Callable
 
+from streamkeep.blocking.loop_consumer import LoopConsumer
 from streamkeep.blocking.staged_records import StagedRecords
 from streamkeep.blocking.staging import Staging
 from streamkeep.producer.producer import Producer
+from streamkeep.producer.transaction_state import INTERRUPTED_ABORT_TIMEOUT_S, Phase, TransactionState
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import ClosedError, StreamkeepError
 from streamkeep_common.seams.tasks import start_task
@@ -43,6 +46,7 @@ class Pump:
         self._taken: deque[StagedRecords] = deque()
         self._giving: StagedRecords | None = None
         """The first of them, if some of its records may be the producer's already."""
+        self._transaction: TransactionState | None = None
         self._working: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -55,6 +59,32 @@ class Pump:
         """Until this was taken, and all that the producer has then is settled."""
         await behind.wait_until_taken()
         await self.producer.flush()
+
+    async def begin_transaction(self, consumer: LoopConsumer | None) -> TransactionState:
+        """Threads may send from now on. What an interrupted transaction left staged is refused first."""
+        await self._drain()
+        self._transaction = await self.producer._begin(consumer)
+        self.staging.resume()
+        return self._transaction
+
+    async def end_transaction(
+        self, state: TransactionState, end: Callable[[], Awaitable[None]], *, drop: bool = False
+    ) -> None:
+        """Call `end` when the transaction has all that was staged for it. With `drop` none of it is sent."""
+        if state.phase is Phase.OPEN:
+            self.staging.pause()
+            if drop:
+                state.fail()
+            try:
+                await self._drain()
+            except BaseException:
+                await state.abort(INTERRUPTED_ABORT_TIMEOUT_S)
+                raise
+        await end()
+
+    async def _drain(self) -> None:
+        if self._taken or not self.staging.is_empty:
+            await self.staging.mark().wait_until_taken()
 
     async def close(self, *, timeout_ms: int | None = None) -> None:
         """As `Producer.close`, which it does at last. If it is cancelled, what is left fails at once."""
@@ -127,8 +157,9 @@ class Pump:
             self._tell(staged, staged.count, error)
         staged.refuse(error)
 
-    @staticmethod
-    def _tell(staged: StagedRecords, count: int, error: StreamkeepError) -> None:
+    def _tell(self, staged: StagedRecords, count: int, error: StreamkeepError) -> None:
+        if self._transaction is not None:
+            self._transaction.fail(error)
         what = "1 record" if count == 1 else f"{count} records"
         _logger.warning("%s for topic '%s' failed: %s", what, staged.topic, error)
 

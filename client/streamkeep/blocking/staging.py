@@ -24,11 +24,12 @@ from streamkeep.blocking.staged_records import (
 )
 from streamkeep.producer.batch import ENTRY_OVERHEAD_BYTES
 from streamkeep.producer.interceptors import Passage
-from streamkeep_common.errors import BufferFullError, ClosedError
+from streamkeep_common.errors import BufferFullError, ClosedError, InvalidTransactionStateError
 from streamkeep_common.limits import KIB
 
 H = TypeVar("H", bound=StagedRecords)
 
+_OUTSIDE = "a record was sent outside a transaction"
 _ORDINARY_BYTES = 64 * KIB
 _PLAIN: tuple[None, None, None, None] = (None, None, None, None)
 
@@ -36,7 +37,9 @@ _PLAIN: tuple[None, None, None, None] = (None, None, None, None)
 class Staging:
     """Of one producer. At most `limit_bytes` wait in it, or one record that is larger."""
 
-    def __init__(self, limit_bytes: int) -> None:
+    def __init__(self, limit_bytes: int, *, is_paused: bool = False) -> None:
+        self._is_paused = is_paused
+        """The producer has a transactional id and no open transaction."""
         self.wanted = asyncio.Event()
         """For the loop: there is something to take, or somebody waits for what was staged."""
         self.partitions: dict[str, int] = {}
@@ -48,6 +51,7 @@ class Staging:
         """By topic, the last of it in the queue, to which its next record is added; in one of the two."""
         self._staged_bytes = 0
         self._is_asleep = True
+        self._pauses = 0
         self._closed = ""
         self._lock = threading.RLock()
         self._guard = threading.Condition(self._lock)
@@ -101,9 +105,12 @@ class Staging:
     ) -> Delivery:
         """A record of `size` bytes. Waits for room, or raises BufferFullError; ClosedError; RuntimeError
         where waiting would be for ever."""
+        pauses = self._pauses
         while True:
             with self._lock:
                 self.check_open()
+                if self._is_paused or self._pauses != pauses:
+                    raise InvalidTransactionStateError(_OUTSIDE)
                 if not self._staged_bytes or self._staged_bytes + size <= self._limit_bytes:
                     return self._add(topic, row, size, passage)
                 if not waits:
@@ -125,7 +132,11 @@ class Staging:
 
     def add_columns(self, topic: str, columns: Columns) -> StagedColumns:
         """What `send_many` was given, behind what is there. Does not wait for room."""
-        return self._enqueue(StagedColumns(topic, self.wanted, columns))
+        with self._lock:
+            self.check_open()
+            if self._is_paused:
+                raise InvalidTransactionStateError(_OUTSIDE)
+            return self._enqueue(StagedColumns(topic, self.wanted, columns))
 
     def mark(self) -> StagedRecords:
         """What comes to its turn behind all that is there."""
@@ -185,6 +196,10 @@ class Staging:
     def is_closed(self) -> bool:
         return bool(self._closed)
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._queue
+
     def take(self) -> list[StagedRecords]:
         """All that is there. Who finds nothing is woken when there is something again."""
         with self._lock:
@@ -194,6 +209,17 @@ class Staging:
             self._is_asleep = not taken
             self._have_all_look()
         return taken
+
+    def pause(self) -> None:
+        """A transaction ends: records are refused until `resume`, and so are those that wait for room."""
+        with self._lock:
+            self._is_paused = True
+            self._pauses += 1
+            self._plain, self._rows = {}, {}
+            self._have_all_look()
+
+    def resume(self) -> None:
+        self._is_paused = False
 
     def close(self, reason: str) -> None:
         """Nothing more is added, and nobody waits for room; what is there can still be taken."""

@@ -13,7 +13,6 @@ from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.group_reading import GroupReading
 from streamkeep.consumer.group_starts import GroupStart
-from streamkeep.consumer.grouping import GroupConsumer
 from streamkeep.consumer.interceptors import ConsumerInterceptor, intercept
 from streamkeep.consumer.options import (
     FETCH_BUFFER_BYTES,
@@ -24,6 +23,7 @@ from streamkeep.consumer.options import (
     Reset,
 )
 from streamkeep.consumer.records import ConsumedBatch, Record
+from streamkeep.consumer.transactional import TransactionalConsumer
 from streamkeep.offsets import Isolation
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition, topic_partition_of
@@ -49,7 +49,7 @@ _SHARED = (
 )
 
 
-class Consumer(GroupConsumer, Generic[K, V]):
+class Consumer(TransactionalConsumer, Generic[K, V]):
     """Reads topics together with the other members of a group, or partitions that are assigned by hand.
 
     `bootstrap` names coordinators ("host:port", several with commas or as a list), or is a `Client` to share.

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from streamkeep.consumer.commit_progress import CommitProgress
 from streamkeep.consumer.fetcher import Fetcher
+from streamkeep.consumer.uncommitted import Uncommitted
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.groups.outbox import CommitErrors, OnCommitted
 from streamkeep.topic_partition import TopicPartition
@@ -45,6 +46,9 @@ class GroupCommits:
     def __init__(self, way: Way, fetcher: Fetcher, positions: Positions, clock: Clock) -> None:
         self.loss: StreamkeepError | None = None
         """Why what the program has done since it last came back cannot be committed any more."""
+        self.uncommitted = Uncommitted()
+        self.is_transactional = False
+        """Transactions commit for this consumer."""
         self._way = way
         self._clock = clock
         self._fetcher = fetcher
@@ -55,17 +59,35 @@ class GroupCommits:
         """The group is there in a partition that is read from now on."""
         self._progress.begin(topic_partition, None if committed is None else committed.offset)
 
-    def lose(self, partitions: Iterable[TopicPartition], error: StreamkeepError) -> None:
+    def lose(self, partitions: Sequence[TopicPartition], error: StreamkeepError) -> None:
         """Others have them, and read again what was done and not committed."""
         if self._uncommitted(partitions, done_only=False):
             self.loss = error
+        for each in partitions:
+            self.uncommitted.drop(each, error, position=None, now_s=self._clock.monotonic())
+
+    def let_go(self, partitions: Iterable[TopicPartition]) -> None:
+        """They were revoked, and go to others now."""
+        for each in partitions:
+            error = PartitionNotOwnedError(f"{each} went to another member before its offset was committed")
+            position = self._positions.handed_out(each) if each in self._fetcher.readers else None
+            self.uncommitted.drop(each, error, position=position, now_s=self._clock.monotonic())
+
+    def positions(self) -> dict[TopicPartition, CommittedOffset]:
+        """The offsets that commit all that was handed out."""
+        return self._uncommitted(self._fetcher.readers, done_only=False)
+
+    def committed_in_transaction(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        for each, committed in offsets.items():
+            self._progress.begin(each, committed.offset)
+            self.uncommitted.committed(each, committed.offset)
 
     async def commit(self, offsets: Mapping[TopicPartition, CommittedOffset] | None) -> None:
         """Commit these, or all that was handed out. Raises why something was not."""
         if offsets is None:
             if self.loss is not None:
                 raise self.loss.with_traceback(None)
-            offsets = self._uncommitted(self._fetcher.readers, done_only=False)
+            offsets = self.positions()
         for each in offsets:
             if not self._way.has(each):
                 raise self.loss or PartitionNotOwnedError(
@@ -100,6 +122,8 @@ class GroupCommits:
             failed = offsets if isinstance(result, StreamkeepError) else result
             for each in offsets:
                 self._progress.answered(each, is_committed=each not in failed)
+                if each not in failed:
+                    self.uncommitted.committed(each, offsets[each].offset)
             if outcome.done():
                 return
             if isinstance(result, StreamkeepError):

@@ -19,7 +19,8 @@ from streamkeep.consumer.group_starts import GroupStarts
 from streamkeep.consumer.holdings import Holdings, Kind, Notice
 from streamkeep.consumer.options import ConsumerOptions
 from streamkeep.consumer.partition_reader import PartitionReader
-from streamkeep.groups.membership import Given
+from streamkeep.groups.membership import Given, Membership
+from streamkeep.groups.offsets import partitions_message, wait_for_stable_offsets
 from streamkeep.groups.session import MemberSession
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -160,6 +161,14 @@ class GroupReading:
         self._holdings.hand_out(offsets)
         self.stepped_s = self._clock.monotonic()
 
+    def hold(self, offsets: Mapping[TopicPartition, int]) -> None:
+        """A transaction is going to commit these: keep their partitions until the program comes back."""
+        self._holdings.hand_out({**offsets, **self._holdings.in_hand})
+
+    @property
+    def membership(self) -> Membership:
+        return self._session.membership
+
     def begin_to_leave(self) -> None:
         """The program wants nothing more. What it has done with is committed, if it wishes so, and it is to
         hear `next_notice` until there is none: its partitions are revoked."""
@@ -223,6 +232,7 @@ class GroupReading:
             self._finished |= dict.fromkeys(going)
         free = [each for each in going if not self._session.is_committing(each)]
         if free:
+            self.commits.let_go(free)
             self._holdings.let_go(free)
             for each in free:
                 self._finished.pop(each, None)
@@ -236,6 +246,8 @@ class GroupReading:
 
     async def _begin(self, gained: Mapping[TopicPartition, Given]) -> None:
         """Read these, each as soon as it is known from where."""
+        if self.commits.is_transactional:
+            gained = await self._with_stable_offsets(gained)
         backoff = Backoff(_RETRY, self._client.rng)
         while True:
             found = await self._starts.find(gained, timeout_s=_START_TIMEOUT_S)
@@ -246,6 +258,22 @@ class GroupReading:
                 return
             await self._clock.sleep(backoff.next_wait_s())
             await self._client.metadata.learn(gained, anew=True)
+
+    async def _with_stable_offsets(
+        self, gained: Mapping[TopicPartition, Given]
+    ) -> dict[TopicPartition, Given]:
+        """Transactions commit outside the session. So an assignment that gives back a partition that was just
+        released may be older than this member's own last commit."""
+        group = self._options.group.group
+        asked = partitions_message(gained, {each: given.topic_id for each, given in gained.items()})
+        stable = await wait_for_stable_offsets(self._client, group, asked)
+        current = {
+            each: given._replace(committed=stable.get(each))
+            for each, given in gained.items()
+            if self._starting.get(each) is given
+        }
+        self._starting |= current
+        return current
 
     def _read(self, starts: Mapping[TopicPartition, int | StreamkeepError]) -> None:
         readers = dict(self._fetcher.readers)

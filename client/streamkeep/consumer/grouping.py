@@ -122,12 +122,7 @@ class GroupConsumer(ConsumerBase):
         PartitionNotOwnedError for a partition that is not this member's. A consumer that was assigned its
         partitions by hand can commit while the group has no members, else GroupNotEmptyError.
         """
-        self._check_open()
-        commits = self._commits
-        if not self._options.group.group:
-            raise ValueError("to commit a consumer needs a group: Consumer(..., group='name')")
-        if commits is None:
-            raise RuntimeError("subscribe to topics or assign partitions first")
+        commits = self._checked_commits()
         given = None if offsets is None else committed_offsets_of(offsets)
         try:
             async with asyncio.timeout(self._timeout_s):
@@ -142,7 +137,7 @@ class GroupConsumer(ConsumerBase):
         self, topic_partitions: Iterable[tuple[str, int]] | None = None
     ) -> dict[TopicPartition, CommittedOffset | None]:
         """Where the group is in these partitions, by default those of this consumer; None where it has no
-        place."""
+        place. Waits while a transaction that has not ended holds offsets for them."""
         self._check_open()
         named = self.assignment() if topic_partitions is None else topic_partitions_of(topic_partitions)
         group = self._options.group.group
@@ -151,7 +146,10 @@ class GroupConsumer(ConsumerBase):
         asked = partitions_message(named, await self._topic_ids(named))
         if not asked:
             return {}
-        found = (await fetch_offsets(self._client, {group: asked}, timeout_s=self._timeout_s))[group]
+        answers = await fetch_offsets(
+            self._client, {group: asked}, timeout_s=self._timeout_s, require_stable=True
+        )
+        found = answers[group]
         if isinstance(found, UnknownGroupError):
             found = {}
         if isinstance(found, StreamkeepError):
@@ -159,6 +157,15 @@ class GroupConsumer(ConsumerBase):
         return {each: found.get(each) for each in named}
 
     # --- inside ---
+
+    def _checked_commits(self) -> GroupCommits:
+        self._check_open()
+        commits = self._commits
+        if not self._options.group.group:
+            raise ValueError("to commit a consumer needs a group: Consumer(..., group='name')")
+        if commits is None:
+            raise RuntimeError("subscribe to topics or assign partitions first")
+        return commits
 
     def _turn_with_group_s(self) -> float:
         """For so long an application takes one record after the other from what is at hand, before the
@@ -181,6 +188,8 @@ class GroupConsumer(ConsumerBase):
     async def _admit(self) -> None:
         """The program is back for more. What is at hand was put back."""
         self._in_hand.clear()
+        if self._commits is not None:
+            self._commits.uncommitted.is_rewound = False
         if self._group is not None:
             await self._group.admit(self._tell)
 
@@ -191,6 +200,10 @@ class GroupConsumer(ConsumerBase):
             return False
         for batch in batches:
             self._in_hand.setdefault(batch.topic_partition, batch.offsets[0])
+            if self._commits is not None:
+                self._commits.uncommitted.hand_out(
+                    batch.topic_partition, batch.source, batch.offsets[0], batch.offsets[-1] + 1
+                )
         if group is not None:
             group.hand_out(self._in_hand)
         return True

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from streamkeep.topic_partition import AnyTopicPartition, TopicPartition, topic_
 from streamkeep.user_values import offset_of
 from streamkeep_common.errors import StreamkeepError, from_proto
 from streamkeep_common.methods import COMMIT_OFFSETS, DELETE_OFFSETS, FETCH_OFFSETS
+from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_proto.v1.groups_pb2 import (
     CommitFailure,
     CommitOffsetsRequest,
@@ -117,13 +119,18 @@ async def commit_offsets(
 
 
 async def fetch_offsets(
-    client: Client, groups: Mapping[str, Sequence[TopicPartitions]], *, timeout_s: float
+    client: Client,
+    groups: Mapping[str, Sequence[TopicPartitions]],
+    *,
+    timeout_s: float,
+    require_stable: bool = False,
 ) -> dict[str, dict[TopicPartition, CommittedOffset] | StreamkeepError]:
     """The committed offsets of each group in these partitions, or in all if none are named."""
 
     async def ask(address: str, named: Sequence[str], call_s: float) -> Sequence[GroupOffsets]:
         request = FetchOffsetsRequest(
-            groups=[GroupPartitions(group=group, topics=groups[group]) for group in named]
+            groups=[GroupPartitions(group=group, topics=groups[group]) for group in named],
+            require_stable=require_stable,
         )
         return (await client.call_broker(address, FETCH_OFFSETS, request, timeout_s=call_s)).groups
 
@@ -132,6 +139,23 @@ async def fetch_offsets(
         group: answer if isinstance(answer, StreamkeepError) else _by_partition(answer.topics)
         for group, answer in answers.items()
     }
+
+
+async def wait_for_stable_offsets(
+    client: Client, group: str, partitions: Sequence[TopicPartitions]
+) -> dict[TopicPartition, CommittedOffset]:
+    """The group's offsets once no transaction holds any of them, however long that takes."""
+
+    async def attempt() -> dict[TopicPartition, CommittedOffset]:
+        answers = await fetch_offsets(
+            client, {group: partitions}, timeout_s=client.request_timeout_s, require_stable=True
+        )
+        if isinstance(found := answers[group], StreamkeepError):
+            raise found
+        return found
+
+    policy = RetryPolicy(budget_ms=sys.maxsize)
+    return await call_with_retries(attempt, clock=client.clock, rng=client.rng, policy=policy)
 
 
 async def delete_offsets(

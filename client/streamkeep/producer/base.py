@@ -1,6 +1,6 @@
-"""What a producer is apart from its types: its life, and the short ways of bytes into the queues.
+"""What a producer is apart from its types: its life, its sender and its buffer.
 
-`producer.py` adds what users call to send. Nothing here knows of serializers or interceptors.
+`buffering_producer.py` adds the ways into the buffer, and `producer.py` what users call to send.
 """
 
 from __future__ import annotations
@@ -8,46 +8,31 @@ from __future__ import annotations
 import asyncio
 import random
 import warnings
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Self
 
 from streamkeep.client import Client
 from streamkeep.connections import OwnLoop
 from streamkeep.producer.accumulator import TopicBuffer
 from streamkeep.producer.arguments import (
-    HeadersArgument,
-    check_size,
-    checked_bytes,
-    checked_timestamp,
-    header_pairs,
     max_record_bytes,
-    record_size,
 )
-from streamkeep.producer.batch import ENTRY_OVERHEAD_BYTES, Batch
+from streamkeep.producer.batch import Batch
 from streamkeep.producer.buffer_pool import BufferPool
-from streamkeep.producer.columns import Columns
-from streamkeep.producer.delivery import Delivery, Span
 from streamkeep.producer.metrics import ProducerCounts, ProducerMetrics
 from streamkeep.producer.options import ProducerOptions
 from streamkeep.producer.sender import Sender
 from streamkeep.topic_partition import TopicPartition
-from streamkeep.user_values import partition_number
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import BufferFullError, ClosedError
+from streamkeep_common.errors import ClosedError, InvalidTransactionStateError
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
-
-T = TypeVar("T")
 
 _logger = get_logger(__name__)
 
 _CANCELLED_CLOSE_MS = 1_000
 """How long a block that is left by cancellation (Ctrl-C) still delivers."""
-
-_STALE = -2
-"""Stands for a time that has to be read again; no batch has it."""
 
 
 class ProducerBase:
@@ -87,13 +72,18 @@ class ProducerBase:
         """The same, or nothing if records are to be encoded first: the short way for keyed records."""
         self._plain: dict[str, Batch] = {}
         """By topic, the open batch that takes records with nothing but a value; the short way for those."""
-        self._now_ms = _STALE
+        self._open_transaction: object = None
         self._close_timeout: asyncio.Timeout | None = None
         """For what is delivered while it is being closed."""
         self._ended = asyncio.Event()
 
     async def __aenter__(self) -> Self:
-        await self.start()
+        try:
+            await self.start()
+        except BaseException:
+            if self._options.transactional_id:  # It has connections by now, and no block that would end.
+                await self.close()
+            raise
         return self
 
     async def __aexit__(
@@ -117,9 +107,9 @@ class ProducerBase:
         if self._sender is None:
             self._client.loop.check()
             self._loop.check()
-            self._sender = Sender(self._client, self._options, self._pool)
-            self._buffers = self._sender.buffers
-            self._keyed = self._buffers if self._as_they_are else {}
+            self._sender = self._make_sender()
+            if not self._options.transactional_id:
+                self._accept_records()
 
     async def close(self, *, timeout_ms: int | None = None) -> None:
         """Deliver what is buffered, then let go of everything.
@@ -135,13 +125,12 @@ class ProducerBase:
         if self._sender is not None:
             self._loop.check()
         self._closed = True
-        self._buffers, self._keyed, self._plain = {}, {}, {}
-        self._pool.wake()
+        self._refuse_records()
         try:
             if self._sender is not None:
                 async with asyncio.timeout(None) as self._close_timeout:
                     self._shorten_close(timeout_ms)
-                    await self._sender.flush()
+                    await self._finish(self._sender)
         except TimeoutError:
             pass  # what is left is told below, to each record's delivery
         finally:
@@ -160,10 +149,10 @@ class ProducerBase:
 
     async def partitions_for(self, topic: str) -> int:
         """How many partitions a topic has. `send_nowait` may be used for it from then on."""
-        buffer = self._buffers.get(topic)
-        if buffer is not None:
+        sender = self._running()
+        if topic in sender.buffers:
             await self._client.metadata.learn([TopicPartition(topic, 0)], anew=True)
-        return len((self._buffers.get(topic) or await self._open(topic)).queues)
+        return len((sender.buffers.get(topic) or await self._running().open_topic(topic)).queues)
 
     def metrics(self) -> ProducerMetrics:
         """What was counted so far, and how full the buffer is. Cheap enough to be called every second."""
@@ -177,6 +166,27 @@ class ProducerBase:
         return self._pool.has_room
 
     # --- inside ---
+
+    def _make_sender(self) -> Sender:
+        return Sender(self._client, self._options, self._pool)
+
+    async def _finish(self, sender: Sender) -> None:
+        """Deal with what is buffered when the producer is closed."""
+        await sender.flush()
+
+    def _accept_records(self) -> None:
+        self._buffers = self._running().buffers
+        self._keyed = self._buffers if self._as_they_are else {}
+
+    def _refuse_records(self) -> None:
+        self._buffers, self._keyed, self._plain = {}, {}, {}
+        self._open_transaction = None
+        self._pool.wake()
+
+    def _check_transaction(self, began_in: object) -> None:
+        """A transactional producer takes a record only into the transaction in which `send` was called."""
+        if self._options.transactional_id and (began_in is None or began_in is not self._open_transaction):
+            raise InvalidTransactionStateError("a record was sent outside a transaction")
 
     def _shorten_close(self, timeout_ms: int | None) -> None:
         """Let the end take no longer than that from now."""
@@ -200,179 +210,3 @@ class ProducerBase:
             raise RuntimeError("use the producer with 'async with', or await its start() first")
         self._loop.check()
         return self._sender
-
-    async def _open(self, topic: str) -> TopicBuffer:
-        """The topic's queues."""
-        return await self._running().open_topic(topic)
-
-    async def _get_ready(self, topic: str, partition: int | None) -> None:
-        """Before something is buffered that does not go the short way: let what is full be sent, and ask for
-        a partition that the topic did not have."""
-        sender = self._running()
-        if sender.has_full:
-            sender.has_full = False
-            await asyncio.sleep(0)
-        buffer = self._buffers.get(topic)
-        if partition is not None and (buffer is None or partition_number(partition) >= len(buffer.queues)):
-            await self._client.metadata.learn([TopicPartition(topic, partition)])
-
-    def _append_fast(self, topic: str, value: Any, key: Any) -> Delivery | None:
-        """The short way, for a record with a value and perhaps a key whose batch is open and has room for it.
-
-        None where `_append` has to look: that may also be because they are no bytes.
-        """
-        if key is None:
-            batch = self._plain.get(topic)
-            if batch is None or value.__class__ is not bytes:
-                return None
-            size = len(value) + ENTRY_OVERHEAD_BYTES
-            if batch.size + size > batch.room:
-                return None
-            if batch.plain_ms == self._now_ms:
-                batch.size += size
-                values = batch.values
-                values.append(value)
-                delivery = Delivery()  # as `delivery_of`
-                delivery._receipt = batch.receipt
-                delivery._index = len(values) - 1
-                return delivery
-        else:
-            buffer = self._keyed.get(topic)
-            if buffer is None or value.__class__ is not bytes or key.__class__ is not bytes:
-                return None
-            number = buffer.partition_of(key)
-            batch = None if number is None else buffer.queues[number].open
-            size = len(value) + len(key) + 2 * ENTRY_OVERHEAD_BYTES
-            if batch is None or batch.size + size > batch.room:
-                return None
-        return batch.append(
-            value, key, None, self._now_ms if self._now_ms != _STALE else self._read_clock(), size
-        )
-
-    def _append(
-        self,
-        buffer: TopicBuffer,
-        value: Any,
-        key: Any,
-        *,
-        headers: HeadersArgument | None,
-        timestamp_ms: int | None,
-        partition: int | None,
-    ) -> Delivery | None:
-        """Any record, whatever it has. None if there is no room. TypeError if it is not bytes."""
-        value, key = checked_bytes("value", value), checked_bytes("key", key)
-        pairs = header_pairs(headers) if headers else None
-        if timestamp_ms is not None:
-            timestamp_ms = checked_timestamp(timestamp_ms)
-        size = record_size(value, key, pairs)
-        check_size(size, self._max_record_bytes)
-        queue = buffer.queue_for(key, partition, size)
-        if queue.opens_batch(size):
-            self._now_ms = _STALE
-        now_ms = self._read_clock()
-        batch = queue.room_for(size, now_ms, self._clock.monotonic())
-        if batch is None:
-            return None
-        delivery = batch.append(value, key, pairs, now_ms if timestamp_ms is None else timestamp_ms, size)
-        if batch.size >= self._batch_bytes:
-            queue.close_full()
-        elif key is None and partition is None and self._as_they_are:
-            self._plain[buffer.topic] = batch
-        return delivery
-
-    def _append_now(
-        self,
-        topic: str,
-        value: Any,
-        key: Any,
-        *,
-        headers: HeadersArgument | None,
-        timestamp_ms: int | None,
-        partition: int | None,
-    ) -> Delivery:
-        """As `_append`, but raises BufferFullError where that finds no room, or no topic."""
-        self._running()
-        buffer = self._buffers.get(topic)
-        if buffer is None:
-            raise BufferFullError(f"the partitions of topic '{topic}' are not known yet")
-        if self._pool.line.locked():
-            raise BufferFullError("others wait for room already")
-        delivery = self._append(
-            buffer, value, key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
-        )
-        if delivery is None:
-            raise BufferFullError(f"{self._pool.used_bytes} of {self._pool.capacity_bytes} bytes are in use")
-        return delivery
-
-    async def _append_or_wait(
-        self,
-        topic: str,
-        value: Any,
-        key: Any,
-        *,
-        headers: HeadersArgument | None,
-        timestamp_ms: int | None,
-        partition: int | None,
-    ) -> Delivery:
-        """As `_append`, as soon as there is room."""
-        append = partial(
-            self._append,
-            value=value,
-            key=key,
-            headers=headers,
-            timestamp_ms=timestamp_ms,
-            partition=partition,
-        )
-        return await self._in_turn(topic, append)
-
-    async def _in_turn(self, topic: str, append: Callable[[TopicBuffer], T | None]) -> T:
-        """What `append` gives as soon as it finds room: first come, first served.
-
-        Whoever finds the topic gone does not look it up at the head of the line.
-        """
-        while True:
-            buffer = self._buffers.get(topic) or await self._open(topic)
-            if not self._pool.line.locked():
-                appended = append(buffer)
-                if appended is not None:
-                    return appended
-            async with self._pool.line:
-                while topic in self._buffers:
-                    appended = append(self._buffers[topic])
-                    if appended is not None:
-                        return appended
-                    await self._pool.freed()
-
-    async def _append_keyed(
-        self, topic: str, columns: Columns, partition: int | None, spans: list[Span]
-    ) -> None:
-        """Records to a partition, or each to its key's."""
-        buffer = self._buffers.get(topic) or await self._open(topic)
-        parts = columns.by_partition(buffer.partition_of) if partition is None else [(partition, columns)]
-        for number, part in parts:
-            await self._append_columns(topic, part, number, spans)
-
-    async def _append_columns(
-        self, topic: str, columns: Columns, partition: int | None, spans: list[Span]
-    ) -> None:
-        start = 0
-
-        def extend(buffer: TopicBuffer) -> Span | None:
-            queue = buffer.queue_for(None, partition)
-            return queue.extend(columns, start, self._read_clock(), self._clock.monotonic())
-
-        while start < len(columns):
-            await self._get_ready(topic, partition)
-            span = await self._in_turn(topic, extend)
-            spans.append(span)
-            start += len(span.inputs)
-
-    def _read_clock(self) -> int:
-        """The time for records that bring none; read once in each pass of the event loop."""
-        if self._now_ms == _STALE:
-            self._now_ms = self._clock.now_ms()
-            asyncio.get_running_loop().call_soon(self._forget_time)
-        return self._now_ms
-
-    def _forget_time(self) -> None:
-        self._now_ms = _STALE

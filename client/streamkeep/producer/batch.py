@@ -144,7 +144,7 @@ class Batch:
 
     # --- sending ---
 
-    def encode(self, codec: Codec, producer_id: int) -> EncodedBatch:
+    def encode(self, codec: Codec, producer_id: int, *, transactional: bool = False) -> EncodedBatch:
         """What is sent, under the present epoch and sequence. BatchTooLargeError if it has no room."""
         assert self.sequence is not None, "a batch is encoded under its sequence"
         if self.encoded is None:
@@ -157,6 +157,7 @@ class Batch:
                 producer_id=producer_id,
                 producer_epoch=self.epoch,
                 base_sequence=self.sequence,
+                transactional=transactional,
             )
             self.values, self.keys, self.headers = [], None, None
         envelope = self.encoded.envelope

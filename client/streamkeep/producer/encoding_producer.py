@@ -13,7 +13,7 @@ from typing import Any
 from streamkeep.client import Client
 from streamkeep.producer.accumulator import TopicBuffer
 from streamkeep.producer.arguments import checked_bytes
-from streamkeep.producer.base import ProducerBase
+from streamkeep.producer.buffering_producer import BufferingProducer
 from streamkeep.producer.columns import Columns, apart, columns_of
 from streamkeep.producer.delivery import Deliveries, Delivery, Span, delivery_of
 from streamkeep.producer.encoding import RecordEncoder
@@ -25,7 +25,7 @@ from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
 
-class EncodingProducer(ProducerBase):
+class EncodingProducer(BufferingProducer):
     """See `Producer`, which adds what users call."""
 
     def __init__(

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Literal, TypedDict, get_args
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, fields
+from typing import Any, Literal, TypedDict, get_args
 
 from streamkeep.producer.interceptors import ProducerInterceptor
-from streamkeep_common.limits import MIB
+from streamkeep_common.limits import MAX_TRANSACTIONAL_ID, MIB
 from streamkeep_common.partitioning import Partitioner
 from streamkeep_common.records import Codec
 from streamkeep_common.seams.clock import Clock
@@ -32,6 +32,9 @@ class ProducerArguments(TypedDict, total=False):
     delivery_timeout_ms: int
     max_in_flight: int
     partitioner: Partitioner
+    transactional_id: str
+    transaction_timeout_ms: int
+    client_id: str
     interceptors: Sequence[ProducerInterceptor]
     network: Network | None
     clock: Clock | None
@@ -49,6 +52,9 @@ class ProducerOptions:
     delivery_timeout_ms: int = 120_000
     max_in_flight: int = MAX_IN_FLIGHT
     partitioner: Partitioner = "murmur2"
+    transactional_id: str = ""
+    transaction_timeout_ms: int = 60_000
+    client_id: str = ""
 
     def __post_init__(self) -> None:
         _check(self.linger_ms >= 0, "linger_ms cannot be negative")
@@ -64,10 +70,22 @@ class ProducerOptions:
             self.partitioner in get_args(Partitioner),
             f"partitioner is murmur2 or crc32, not '{self.partitioner}'",
         )
+        _check(0 < self.transaction_timeout_ms < 2**31, "transaction_timeout_ms is 1 to 2147483647")
+        _check(
+            isinstance(self.transactional_id, str)
+            and len(self.transactional_id) <= MAX_TRANSACTIONAL_ID
+            and self.transactional_id.isprintable(),
+            f"transactional_id is text of at most {MAX_TRANSACTIONAL_ID} printable characters",
+        )
 
     @property
     def codec(self) -> Codec:
         return Codec[self.compression.upper()]
+
+
+def options_of(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Those of a constructor's arguments that `ProducerOptions` takes."""
+    return {each.name: arguments[each.name] for each in fields(ProducerOptions)}
 
 
 def _check(fine: bool, complaint: str) -> None:  # noqa: FBT001 - reads as an assertion

@@ -12,6 +12,7 @@ from streamkeep.broker_streams import RECONNECT, LeadershipChecks, hold
 from streamkeep.client import Client
 from streamkeep.connections import Purpose
 from streamkeep.producer.dispatch import Dispatch, Sent
+from streamkeep.producer.identity import ProducerIdentity
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.methods import PRODUCE
@@ -29,9 +30,7 @@ _logger = get_logger(__name__)
 class ProduceEvents(Protocol):
     """What a link needs of the sender that owns it."""
 
-    async def producer_id(self, address: str) -> int:
-        """This producer's id, asked for at `address` if it has none yet."""
-        ...
+    identity: ProducerIdentity
 
     def leader_epoch(self, sent: Sent) -> int:
         """The epoch of the partition's leader, as far as is known."""
@@ -69,7 +68,6 @@ class ProduceLink:
         self._client = client
         self._codec = codec
         self._events = events
-        self._producer_id = 0
         self._leaving = False
         self._leadership_checks = LeadershipChecks(client.clock)
         self._woken = asyncio.Event()
@@ -135,17 +133,21 @@ class ProduceLink:
             await self._reconnecting.wait()
 
     async def _open(self) -> ClientStream[ProduceRequest, ProduceResponse]:
-        self._producer_id = await self._events.producer_id(self.address)
+        await self._events.identity.obtain(self._client, self.address)
         return self._client.connections.channel(self.address, Purpose.PRODUCE).open(PRODUCE)
 
     def _encode(self, request_id: int, batches: list[Sent]) -> Pieces:
         """A serialized ProduceRequest; empty if no batch could be encoded."""
+        producer_id, transactional_id = (
+            self._events.identity.producer_id,
+            self._events.identity.transactional_id,
+        )
         pieces: list[bytes] = []
         encoded: list[Sent] = []
         for sent in batches:
             queue = sent.queue
             try:
-                batch = sent.batch.encode(self._codec, self._producer_id)
+                batch = sent.batch.encode(self._codec, producer_id, transactional=bool(transactional_id))
             except StreamkeepError as error:
                 self.dispatch.take_answered(request_id, queue.topic_id, queue.partition)
                 self._events.on_unsendable(sent, error)
@@ -160,7 +162,8 @@ class ProduceLink:
         if not encoded:
             return ()
         self._events.on_request(encoded)
-        return (ProduceRequest(request_id=request_id).SerializeToString(), *pieces)
+        request = ProduceRequest(request_id=request_id, transactional_id=transactional_id)
+        return (request.SerializeToString(), *pieces)
 
     async def _wait_for_work(self) -> None:
         """Until something new may be ready, or a lingering batch is due."""

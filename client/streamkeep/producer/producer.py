@@ -1,30 +1,41 @@
 """The producer that users hold: takes records of the types that its serializers write.
 
-Bytes go the short way (`base.py`), all else the long one (`encoding_producer.py`).
+Bytes go the short way (`buffering_producer.py`), all else the long one (`encoding_producer.py`).
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
-from typing import Any, Generic, Unpack, overload
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING, Any, Generic, Unpack, overload
 
 from streamkeep.client import Client
 from streamkeep.producer.arguments import HeadersArgument
 from streamkeep.producer.columns import checked_columns
 from streamkeep.producer.delivery import Deliveries, Delivery, Span
-from streamkeep.producer.encoding_producer import EncodingProducer
 from streamkeep.producer.interceptors import ProducerInterceptor
-from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerArguments, ProducerOptions
+from streamkeep.producer.options import (
+    MAX_BATCH_BYTES,
+    Compression,
+    ProducerArguments,
+    ProducerOptions,
+    options_of,
+)
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
+from streamkeep.producer.transaction import Transaction
+from streamkeep.producer.transactional_producer import TransactionalProducer
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep_common.limits import MIB
 from streamkeep_common.partitioning import Partitioner
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
+if TYPE_CHECKING:
+    from streamkeep.consumer.consumer import Consumer
 
-class Producer(EncodingProducer, Generic[K, V]):
+
+class Producer(TransactionalProducer, Generic[K, V]):
     """Writes records: each exactly once, in the order in which it was given, partition by partition.
 
     `bootstrap` names coordinators ("host:port", several with commas or as a list), or is a `Client` to share.
@@ -46,6 +57,13 @@ class Producer(EncodingProducer, Generic[K, V]):
     partitioner     how a key's bytes choose its partition: "murmur2" (default) as with Kafka's Java client,
                     aiokafka and kafka-python, or "crc32" as with librdkafka (confluent-kafka, kcat), where an
                     empty key goes to any partition. All who write a topic should use the same.
+    transactional_id
+                    makes it write in transactions only, see `transaction`. Starting it fences the earlier
+                    producer with this id, so give each process its own and keep it across restarts.
+    transaction_timeout_ms
+                    a transaction that is open for longer is aborted by the cluster (default 60000).
+    client_id       how operators and a fenced predecessor know a transactional producer (default: the name
+                    of the program).
 
     Acknowledged means stored durably on all in-sync replicas. Use it with `async with`, which delivers what
     is buffered before it ends (for at most a second if it is cancelled), or with `start` and `close`.
@@ -96,19 +114,14 @@ class Producer(EncodingProducer, Generic[K, V]):
         delivery_timeout_ms: int = 120_000,
         max_in_flight: int = 5,
         partitioner: Partitioner = "murmur2",
+        transactional_id: str = "",
+        transaction_timeout_ms: int = 60_000,
+        client_id: str = "",
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> None:
-        options = ProducerOptions(
-            linger_ms=linger_ms,
-            batch_bytes=batch_bytes,
-            buffer_bytes=buffer_bytes,
-            compression=compression,
-            delivery_timeout_ms=delivery_timeout_ms,
-            max_in_flight=max_in_flight,
-            partitioner=partitioner,
-        )
+        options = ProducerOptions(**options_of(locals()))
         super().__init__(
             bootstrap,
             options,
@@ -219,3 +232,30 @@ class Producer(EncodingProducer, Generic[K, V]):
         spans: list[Span] = []
         await self._append_keyed(topic, columns, partition, spans)
         return Deliveries(len(values), spans)
+
+    @asynccontextmanager
+    async def transaction(
+        self, consumer: Consumer[Any, Any] | None = None
+    ) -> AsyncGenerator[Transaction[K, V], None]:
+        """A transaction for `async with`: it commits at the end of the block, and an exception aborts it.
+        See `begin_transaction` and `Transaction.commit`."""
+        state = await self._begin(consumer)
+        try:
+            yield Transaction(self, state)
+        except BaseException as error:
+            await state.leave(error)
+            raise
+        await state.leave(None)
+
+    async def begin_transaction(self, consumer: Consumer[Any, Any] | None = None) -> Transaction[K, V]:
+        """Open a transaction, to be ended with its `commit` or `abort`. All that this producer sends until
+        then belongs to it.
+
+        Name the `consumer` whose records it processes. The commit then includes the consumer's positions
+        (unless you call `commit_offsets`), an abort moves the consumer back, and the group aborts the
+        transaction if it removes the consumer.
+
+        Raises InvalidTransactionStateError while another is open, ProducerFencedError, and ValueError
+        without a `transactional_id`.
+        """
+        return Transaction(self, await self._begin(consumer))

@@ -16,6 +16,7 @@ from streamkeep.producer.batch import Batch
 from streamkeep.producer.buffer_pool import BufferPool
 from streamkeep.producer.delivery import UNKNOWN_OFFSET, Receipt
 from streamkeep.producer.dispatch import Dispatch, Sent
+from streamkeep.producer.identity import ProducerIdentity
 from streamkeep.producer.metrics import ProducerCounts
 from streamkeep.producer.options import ProducerOptions
 from streamkeep.producer.produce_link import ProduceLink
@@ -30,15 +31,13 @@ from streamkeep_common.errors import (
     UnknownPartitionError,
     UnknownTopicError,
     from_proto,
-    raise_if_error,
 )
 from streamkeep_common.limits import MIB
-from streamkeep_common.methods import INIT_PRODUCER
 from streamkeep_common.partitioning import KeyHashes
 from streamkeep_common.retry import Backoff, RetryPolicy
 from streamkeep_common.seams.tasks import start_task
 from streamkeep_proto.v1 import errors_pb2
-from streamkeep_proto.v1.broker_pb2 import InitProducerRequest, ProduceResult
+from streamkeep_proto.v1.broker_pb2 import ProduceResult
 
 _logger = get_logger(__name__)
 
@@ -71,8 +70,7 @@ class Sender:
         self._closed = False
         self._next_epochs: dict[tuple[bytes, int], int] = {}
         """Of partitions whose queue was given up: a topic that seemed deleted may be there again."""
-        self._producer_id = 0
-        self._asking_id = asyncio.Lock()
+        self.identity = ProducerIdentity(options.transactional_id)
         self._stuck = StuckNotice()
         self._sweeping = start_task(self._sweep(), name="streamkeep-producer-sweep")
         client.metadata.watch(self._follow_leaders)
@@ -99,11 +97,17 @@ class Sender:
         for queue in list(self._routes):
             waiting += [(b.receipt, b.first_index + b.record_count - 1) for b in queue.sequencer.pending]
             if queue.open is not None:
-                queue.open.due = True
                 waiting.append((queue.open.receipt, len(queue.open.values) - 1))
-                self._offer(queue)
+        self.send_open_batches()
         for receipt, index in waiting:
             await receipt.wait(index)
+
+    def send_open_batches(self) -> None:
+        """Let nothing linger that is buffered now."""
+        for queue in self._routes:
+            if queue.open is not None:
+                queue.open.due = True
+                self._offer(queue)
 
     def count_unsettled(self) -> int:
         """Records that are buffered, or on their way."""
@@ -135,14 +139,6 @@ class Sender:
         self._offer(queue)
 
     # --- ProduceEvents ---
-
-    async def producer_id(self, address: str) -> int:
-        async with self._asking_id:
-            if not self._producer_id:
-                response = await self._client.call_broker(address, INIT_PRODUCER, InitProducerRequest())
-                raise_if_error(response.error)
-                self._producer_id = response.producer_id
-        return self._producer_id
 
     def leader_epoch(self, sent: Sent) -> int:
         return self._routes[sent.queue].leader_epoch
@@ -236,6 +232,9 @@ class Sender:
         count = sum(batch.record_count for batch in batches)
         what = "1 record" if count == 1 else f"{count} records"
         _logger.warning("%s for %s-%s failed: %s", what, queue.topic, queue.partition, error)
+        self._settle_failed(batches, error)
+
+    def _settle_failed(self, batches: list[Batch], error: StreamkeepError) -> None:
         for batch in batches:
             self.counts.failed(batch)
             batch.receipt.fail(batch.first_index, batch.record_count, error)
@@ -369,11 +368,8 @@ class Sender:
         if route.link is not None:
             route.link.dispatch.forget(queue)
         queue.close_open()
-        batches = list(queue.sequencer.pending)
-        queue.sequencer.pending.clear()
-        queue.sequencer.recover()
         self._next_epochs[queue.topic_id, queue.partition] = queue.sequencer.epoch + 1
-        return batches
+        return queue.sequencer.restart(queue.sequencer.epoch)
 
     # --- what is too old ---
 

@@ -143,6 +143,19 @@ class Sequencer:
         self.in_flight = 0
         self._recovering = bool(self.pending) and self.pending[0].sequence is not None
 
+    @property
+    def has_sent(self) -> bool:
+        """Something was numbered in this epoch."""
+        return self._next_sequence > 0
+
+    def restart(self, epoch: int) -> list[Batch]:
+        """Give up all batches and return them; the next one is the first of that epoch."""
+        given_up = list(self.pending)
+        self.pending.clear()
+        self.epoch, self._next_sequence, self._gap = epoch, 0, False
+        self.recover()
+        return given_up
+
     def expire(self, opened_before_s: float) -> list[Batch]:
         """Give up the batches opened up to that moment, oldest first; those sent may yet be stored."""
         expired = 0

@@ -28,7 +28,6 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 INTERNAL_REPLICAS = 3
 """Fewer brokers: as many as there are, and more when more join."""
 
-_PARTITIONS = {OFFSETS_TOPIC: OFFSETS_PARTITIONS, TRANSACTIONS_TOPIC: TRANSACTIONS_PARTITIONS}
 _NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transaction"}
 _SEGMENT_BYTES = {OFFSETS_TOPIC: 100 * MIB, TRANSACTIONS_TOPIC: MIB}
 """A new host replays the active segment, which is never compacted, while commits wait."""
@@ -42,7 +41,8 @@ def create_internal_topic(
     draft = Draft(image)
     if image.topic(name) is None:
         settings = {CLEANUP_POLICY: COMPACT, "segment_bytes": str(_SEGMENT_BYTES[name])}
-        new = NewTopic(name=name, partitions=_PARTITIONS[name], settings=settings)
+        partitions = OFFSETS_PARTITIONS if name == OFFSETS_TOPIC else TRANSACTIONS_PARTITIONS
+        new = NewTopic(name=name, partitions=partitions, settings=settings)
         create_topic(draft, new, chosen_id, defaults, internal=True)
     return draft.decide(None)
 

@@ -343,7 +343,7 @@ Global___InitTransactionsResponse: _TypeAlias = InitTransactionsResponse  # noqa
 
 @_typing.final
 class StageOffsetsRequest(_message.Message):
-    """Offsets that a transaction commits. All are accepted or none; they replace those of an earlier request."""
+    """Offsets that a transaction commits. All are accepted or none. A transaction sends its offsets for a group once."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -464,13 +464,13 @@ class EndTransactionResponse(_message.Message):
     TICKET_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
-        """PRODUCER_FENCED, UNKNOWN_TRANSACTIONAL_ID, INVALID_TRANSACTION_STATE (an older transaction, or an abort of a
-        committed one), or a retriable error. Absent = the transaction has ended.
+        """PRODUCER_FENCED, UNKNOWN_TRANSACTIONAL_ID, INVALID_TRANSACTION_STATE (an older transaction), or a retriable
+        error. Absent = the transaction has ended.
         """
 
     @_builtins.property
     def aborted(self) -> _errors_pb2.Error:
-        """TRANSACTION_ABORTED with the reason, even if the request was to commit; absent = committed."""
+        """TRANSACTION_ABORTED with the reason; absent = committed. The first decision stands, whatever this request asked."""
 
     @_builtins.property
     def ticket(self) -> Global___TransactionTicket:

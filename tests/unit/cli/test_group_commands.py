@@ -52,6 +52,9 @@ class GroupAdmin(FakeAdmin):
     async def describe_topics(self, names: Sequence[str] = ()) -> list[TopicInfo]:
         return [TopicInfo(name=name, partitions=self.topics.get(name, ())) for name in names]
 
+    async def list_open_transactions(self, partitions):
+        return []
+
     async def list_groups(self) -> list[GroupListing]:
         return [
             GroupListing(group=each.group, state=each.state, members=len(each.members))

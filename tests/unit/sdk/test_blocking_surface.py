@@ -11,7 +11,7 @@ import pytest
 import streamkeep
 import streamkeep.blocking
 
-TWINS = ["Admin", "Client", "Consumer", "Deliveries", "Delivery", "Producer"]
+TWINS = ["Admin", "Client", "Consumer", "Deliveries", "Delivery", "Producer", "Transaction"]
 """What exists twice. All else is the very same object."""
 
 BLOCKING_NAMES = {

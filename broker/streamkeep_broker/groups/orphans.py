@@ -1,0 +1,56 @@
+"""Aborts the transactions of members that their group has removed.
+
+Otherwise one hung process would hold the last stable offset, and so every reader, until its timeout. What is
+left to do follows from the group's records, so the next host carries on with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+
+from streamkeep_broker.groups.group import Group
+from streamkeep_broker.groups.pending_offsets import orphans, untie
+from streamkeep_broker.groups.store import GroupStore
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.seams.tasks import start_task
+from streamkeep_proto.v1.group_records_pb2 import GroupProducerRecord
+
+AbortTransaction = Callable[[str, bytes], Awaitable[None]]
+"""Takes a transactional id and an incarnation id, and returns when that producer has no open transaction."""
+
+_logger = logging.getLogger(__name__)
+
+
+class OrphanAborts:
+    """For the groups of one partition of `__consumer_offsets`."""
+
+    def __init__(self, store: GroupStore, abort: AbortTransaction) -> None:
+        self._store = store
+        self._abort_transaction = abort
+        self._running: dict[tuple[str, int], asyncio.Task[None]] = {}
+
+    def start(self, group: Group) -> None:
+        """Make one attempt for each orphan for which none is under way."""
+        for producer_id, record in orphans(group).items():
+            if (group.name, producer_id) not in self._running:
+                self._running[group.name, producer_id] = start_task(self._abort(group, producer_id, record))
+
+    def stop(self) -> None:
+        for task in self._running.values():
+            task.cancel()
+
+    async def _abort(self, group: Group, producer_id: int, record: GroupProducerRecord) -> None:
+        try:
+            await self._store.wait_until_stored()  # The removal must be final first.
+            await self._abort_transaction(record.transactional_id, record.incarnation_id)
+            current = group.producers.get(producer_id)
+            if current is not None and current.member_id == record.member_id:
+                self._store.write([untie(group, producer_id)])
+        except StreamkeepError as error:
+            _logger.info(
+                "group %s waits for the abort of '%s': %s", group.name, record.transactional_id, error
+            )
+        finally:
+            del self._running[group.name, producer_id]

@@ -1,0 +1,123 @@
+"""Offsets that are committed in a transaction (KIP-447). Pure.
+
+They are checked like any commit when they arrive, and then wait in the record of their producer until its
+marker applies or drops them. The record outlives the marker: its epoch refuses offsets that come too late,
+and its member id says whose transaction to abort when the group removes that member.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+
+from streamkeep_broker.groups.group import Group, Member, pending_partitions
+from streamkeep_broker.groups.offsets import check_committer, commit, offset_record
+from streamkeep_broker.groups.records import Change, offset_change, producer_change
+from streamkeep_common.errors import (
+    ConcurrentTransactionsError,
+    InvalidRequestError,
+    InvalidTransactionStateError,
+    TransactionAbortedError,
+    from_proto,
+)
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.limits import ID_BYTES, MAX_TRANSACTION_OFFSETS_BYTES
+from streamkeep_common.topics import check_transactional_id
+from streamkeep_proto.v1.group_records_pb2 import GroupProducerRecord
+from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest, WriteMarkersRequest
+
+
+def check_request(request: StageOffsetsRequest) -> None:
+    """InvalidRequestError unless the request can be stored."""
+    check_transactional_id(request.transactional_id)
+    if len(request.incarnation_id) != ID_BYTES:
+        raise InvalidRequestError(f"an incarnation id has {ID_BYTES} bytes")
+    if request.ByteSize() > MAX_TRANSACTION_OFFSETS_BYTES:
+        raise InvalidRequestError(
+            f"the offsets of one transaction and group take at most {MAX_TRANSACTION_OFFSETS_BYTES} bytes"
+        )
+
+
+def stage(group: Group, request: StageOffsetsRequest, *, image: ClusterImage, now_ms: int) -> list[Change]:
+    """Make all the offsets pending, or raise why one of them cannot be committed."""
+    ticket = request.ticket
+    known = group.producers.get(ticket.producer_id, GroupProducerRecord())
+    if ticket.producer_epoch < known.producer_epoch:
+        raise TransactionAbortedError(f"transaction {ticket.number} ended before its offsets arrived")
+    if known.pending:
+        if ticket.producer_epoch > known.producer_epoch:
+            raise ConcurrentTransactionsError(
+                f"group {group.name} waits for the previous transaction's marker"
+            )
+        if request.topics and request.topics != known.pending:
+            raise InvalidTransactionStateError(f"the transaction already has other offsets for {group.name}")
+        return []
+    member = check_committer(group, request.member_id)
+    trial = commit(
+        group, member, request.topics, image=image, member_epoch=request.member_epoch, now_ms=now_ms
+    )
+    if trial.failures:
+        raise from_proto(trial.failures[0].error)
+    record = GroupProducerRecord(
+        transactional_id=request.transactional_id,
+        incarnation_id=request.incarnation_id,
+        producer_epoch=ticket.producer_epoch,
+        member_id=request.member_id,
+        member_epoch=request.member_epoch,
+        pending=request.topics,
+        updated_ms=now_ms,
+    )
+    return [producer_change(group.name, ticket.producer_id, record)]
+
+
+def resolve(group: Group, marker: WriteMarkersRequest, *, now_ms: int) -> list[Change]:
+    """Apply or drop the pending offsets. The producer's record comes last, so that the marker can be repeated
+    if a crash keeps only the first changes."""
+    known = group.producers.get(marker.producer_id, GroupProducerRecord())
+    if marker.marker_epoch <= known.producer_epoch:
+        return []
+    is_committed = marker.commit and marker.marker_epoch == known.producer_epoch + 1
+    offsets = [
+        offset_change(group.name, topic.topic_id, item.partition, offset_record(item, now_ms))
+        for topic in (known.pending if is_committed else ())
+        for item in topic.partitions
+    ]
+    record = copy(known)
+    record.producer_epoch, record.updated_ms = marker.marker_epoch, now_ms
+    record.ClearField("pending")
+    return [*offsets, producer_change(group.name, marker.producer_id, record)]
+
+
+def orphans(group: Group) -> dict[int, GroupProducerRecord]:
+    """By producer id, those whose member was removed and whose transaction may still be open."""
+    return {
+        producer_id: record
+        for producer_id, record in group.producers.items()
+        if record.member_id and record.member_id not in group.members
+    }
+
+
+def untie(group: Group, producer_id: int) -> Change:
+    """The producer no longer belongs to a member."""
+    record = copy(group.producers[producer_id])
+    record.member_id = ""
+    return producer_change(group.name, producer_id, record)
+
+
+def untie_idle(group: Group, member: Member) -> list[Change]:
+    """A program that closes its consumer is not hung, and may go on using its producer."""
+    return [
+        untie(group, producer_id)
+        for producer_id, record in group.producers.items()
+        if record.member_id == member.member_id and not record.pending
+    ]
+
+
+def blocking_transactions(group: Group, member: Member) -> set[str]:
+    """The transactional ids that the member's next assignment waits for. An assignment says where to start
+    reading, which is not known while an earlier owner of a partition has offsets pending."""
+    blocking = {record.transactional_id for record in orphans(group).values()}
+    for record in group.producers.values():
+        held_since = [member.held[each] for each in pending_partitions(record) if each in member.held]
+        if held_since and (record.member_id != member.member_id or max(held_since) > record.member_epoch):
+            blocking.add(record.transactional_id)
+    return blocking

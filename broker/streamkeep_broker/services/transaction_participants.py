@@ -1,0 +1,91 @@
+"""The participants' part of TransactionService: groups take pending offsets, and all take markers."""
+
+from __future__ import annotations
+
+import asyncio
+
+from streamkeep_broker.groups import pending_offsets
+from streamkeep_broker.groups.group import Group
+from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.replication.own_appends import append_marker
+from streamkeep_broker.replication.partitions import Partitions
+from streamkeep_broker.transactions.host_calls import HostCalls
+from streamkeep_broker.transactions.participants import Participant, pack, unpack
+from streamkeep_common.errors import (
+    InvalidRequestError,
+    StreamkeepError,
+    TransactionHostUnavailableError,
+    to_proto,
+)
+from streamkeep_common.image import TRANSACTIONS_FEATURE_LEVEL
+from streamkeep_common.limits import MAX_TRANSACTION_GROUPS, MAX_TRANSACTION_PARTITIONS
+from streamkeep_common.seams import CallInfo
+from streamkeep_proto.v1.transactions_pb2 import (
+    StageOffsetsRequest,
+    StageOffsetsResponse,
+    WriteMarkersRequest,
+    WriteMarkersResponse,
+)
+
+
+class ParticipantsService:
+    """A StreamkeepError that a handler raises becomes the `error` of its response."""
+
+    def __init__(self, *, partitions: Partitions, groups: GroupHost, hosts: HostCalls) -> None:
+        self._partitions = partitions
+        self._groups = groups
+        self._hosts = hosts
+
+    async def stage_offsets(self, request: StageOffsetsRequest, _call: CallInfo) -> StageOffsetsResponse:
+        """The group is registered first, so that a marker is certain to follow the pending offsets."""
+        self._check_level()
+        pending_offsets.check_request(request)
+        store, ticket = self._groups.find(request.group).store, request.ticket
+        if request.topics:
+            await self._hosts.register(
+                request.transactional_id, ticket.producer_id, ticket.producer_epoch, [request.group]
+            )
+        group = store.groups.get(request.group) or Group(request.group)
+        image, now_ms = self._groups.topics.image, self._groups.clock.now_ms()
+        store.write(pending_offsets.stage(group, request, image=image, now_ms=now_ms))
+        await store.wait_until_stored()
+        return StageOffsetsResponse()
+
+    async def write_markers(self, request: WriteMarkersRequest, _call: CallInfo) -> WriteMarkersResponse:
+        self._check_level()
+        participants = unpack(request.participants)
+        if request.producer_id < 1 or request.marker_epoch < 1:
+            raise InvalidRequestError("the producer id and the epoch of a marker are at least 1")
+        if len(participants) > MAX_TRANSACTION_PARTITIONS + MAX_TRANSACTION_GROUPS:
+            raise InvalidRequestError(f"no transaction has {len(participants)} participants")
+        errors = await asyncio.gather(*(self._write_marker(each, request) for each in participants))
+        return WriteMarkersResponse(
+            error=next((to_proto(error) for error in errors if error is not None), None),
+            stored=pack(each for each, error in zip(participants, errors, strict=True) if error is None),
+        )
+
+    async def _write_marker(
+        self, participant: Participant, marker: WriteMarkersRequest
+    ) -> StreamkeepError | None:
+        now_ms = self._groups.clock.now_ms()
+        try:
+            if isinstance(participant, str):
+                store = self._groups.find(participant).store
+                group = store.groups.get(participant) or Group(participant)
+                store.write(pending_offsets.resolve(group, marker, now_ms=now_ms))
+                await store.wait_until_stored()
+            else:
+                partition = self._partitions.find(*participant)
+                await append_marker(
+                    partition, marker.producer_id, marker.marker_epoch, commit=marker.commit, now_ms=now_ms
+                )
+        except StreamkeepError as error:
+            return error
+        return None
+
+    def _check_level(self) -> None:
+        """The error is retriable because the caller may have heard of an upgrade before this broker."""
+        if self._groups.topics.image.feature_level < TRANSACTIONS_FEATURE_LEVEL:
+            raise TransactionHostUnavailableError(
+                f"transactions need feature level {TRANSACTIONS_FEATURE_LEVEL}"
+            )

@@ -1,0 +1,86 @@
+"""What the leader of a partition and the host of a group ask of a transaction's host."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+
+from streamkeep_broker.transactions.participants import Participant, pack
+from streamkeep_broker.transactions.peers import Peers
+from streamkeep_common.errors import (
+    ConcurrentTransactionsError,
+    StreamkeepError,
+    TransactionHostUnavailableError,
+    raise_if_error,
+)
+from streamkeep_common.image import TopicImage
+from streamkeep_common.methods import ABORT_TRANSACTION, ADD_TO_TRANSACTION
+from streamkeep_common.topics import TRANSACTIONS_TOPIC, partition_of_transactional_id
+from streamkeep_proto.v1.errors_pb2 import UNKNOWN_TRANSACTIONAL_ID
+from streamkeep_proto.v1.transactions_pb2 import (
+    ABORTED_BY_GROUP,
+    ABORTED_BY_RETENTION,
+    AbortTransactionRequest,
+    AddToTransactionRequest,
+)
+
+_logger = logging.getLogger(__name__)
+
+
+class HostCalls:
+    """Each call is one attempt, and raises StreamkeepError if that fails."""
+
+    def __init__(self, peers: Peers) -> None:
+        self._peers = peers
+
+    async def register(
+        self, transactional_id: str, producer_id: int, producer_epoch: int, partitions: Sequence[Participant]
+    ) -> None:
+        """Return when these partitions or groups are certain to get the transaction's marker."""
+        request = AddToTransactionRequest(
+            transactional_id=transactional_id,
+            producer_id=producer_id,
+            producer_epoch=producer_epoch,
+            participants=pack(partitions),
+        )
+        try:
+            response = await self._peers.call(self._host_of(transactional_id), ADD_TO_TRANSACTION, request)
+            raise_if_error(response.error)
+        except StreamkeepError as error:
+            if not error.retriable or isinstance(error, ConcurrentTransactionsError):
+                raise
+            # The producer would take NOT_LEADER and the like to be about the partition that it writes to.
+            raise TransactionHostUnavailableError(
+                f"the host of '{transactional_id}' is not available: {error.message}"
+            ) from error
+
+    async def abort_for_group(self, transactional_id: str, incarnation_id: bytes) -> None:
+        """Return when this producer, whose consumer was removed from its group, has no open transaction."""
+        request = AbortTransactionRequest(
+            transactional_id=transactional_id, incarnation_id=incarnation_id, reason=ABORTED_BY_GROUP
+        )
+        response = await self._peers.call(self._host_of(transactional_id), ABORT_TRANSACTION, request)
+        if response.error.code != UNKNOWN_TRANSACTIONAL_ID:
+            raise_if_error(response.error)
+
+    async def abort_overtaken(self, producer_id: int, producer_epoch: int, partition_name: str) -> None:
+        """Abort a transaction whose first records were deleted. A partition does not know the transactional
+        id, so every host is asked."""
+        request = AbortTransactionRequest(
+            producer_id=producer_id, producer_epoch=producer_epoch, reason=ABORTED_BY_RETENTION
+        )
+        for host in sorted({each.leader for each in self._topic().partitions if each.leader}):
+            if (await self._peers.call(host, ABORT_TRANSACTION, request)).aborted:
+                told = "the transaction of producer %d is aborted: its first records in %s were deleted"
+                _logger.warning(told, producer_id, partition_name)
+                return
+
+    def _host_of(self, transactional_id: str) -> int:
+        number = partition_of_transactional_id(transactional_id)
+        return self._topic().partitions[number].leader
+
+    def _topic(self) -> TopicImage:
+        topic = self._peers.image.topic(TRANSACTIONS_TOPIC)
+        if topic is None or not topic.internal:
+            raise TransactionHostUnavailableError(f"this broker has not heard of {TRANSACTIONS_TOPIC} yet")
+        return topic

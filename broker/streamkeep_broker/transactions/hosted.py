@@ -1,0 +1,209 @@
+"""The transactional ids of one partition of `__transaction_state`, while this broker leads it.
+
+A transition is appended and applied in one pass of the event loop. Nothing that follows from it, answer or
+marker, leaves before the record is below the high watermark. A request that changes nothing appends an empty
+record instead, so a broker that has lost the partition without knowing it cannot answer from old state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from streamkeep_broker.streams import run_watched
+from streamkeep_broker.transactions import machine
+from streamkeep_broker.transactions.participants import Participant, unpack
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.seams import Clock
+from streamkeep_proto.v1.transactions_pb2 import (
+    ABORTED_BY_TIMEOUT,
+    TRANSACTION_ONGOING,
+    AbortTransactionRequest,
+    TransactionRecord,
+)
+
+MARKER_WAIT_S = 2.0
+"""A request waits so long for markers. A partition without a leader can delay them indefinitely."""
+RETRY_S = 0.1
+RECORDS_AT_ONCE = 1_000
+
+Append = Callable[[Sequence[tuple[bytes, bytes | None]]], "asyncio.Future[int]"]
+"""See `InternalTopic.append`."""
+
+_logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Environment:
+    """What a host needs of its broker."""
+
+    clock: Clock
+    next_producer_id: Callable[[], Awaitable[int]]
+    send_markers: Callable[[TransactionRecord, dict[Participant, None]], Awaitable[None]]
+    """See `MarkerSender.send`."""
+    on_failure: Callable[[Exception], None]
+
+
+class _Completion(NamedTuple):
+    task: asyncio.Task[None]
+    missing: dict[Participant, None]
+
+
+class HostedTransactions:
+    """See the module."""
+
+    def __init__(self, append: Append, environment: Environment) -> None:
+        self.records: dict[str, TransactionRecord] = {}
+        self.is_loaded = False
+        self._append = append
+        self._environment = environment
+        self._clock = environment.clock
+        self._deadlines_s: dict[str, float] = {}
+        """When each open transaction times out, on the monotonic clock."""
+        self._completions: dict[str, _Completion] = {}
+        self._unsaved: dict[str, None] = {}
+        """Ids that are COMPLETE in memory only. Markers may be repeated, so that record is in no hurry, and
+        the next transaction of a busy producer makes it needless."""
+
+    def loaded(self) -> None:
+        """`records` is what earlier hosts stored: carry on where they stopped."""
+        self.is_loaded = True
+        for transactional_id, record in self.records.items():
+            self._follow_up(transactional_id, record, stored=None)
+
+    def stop(self) -> None:
+        """This broker is no longer the host."""
+        for completion in self._completions.values():
+            completion.task.cancel()
+
+    # --- requests ---
+
+    async def apply(
+        self, transactional_id: str, transition: machine.Transition
+    ) -> tuple[TransactionRecord, bool]:
+        """The record after the transition, once it is stored, and whether it changed."""
+        if self._is_overdue(transactional_id):
+            await self._time_out(transactional_id)
+        context = await self._context(transactional_id)
+        before = self.records.get(transactional_id)
+        try:
+            record = transition(before, context)
+        except StreamkeepError:
+            await self.confirm()
+            raise
+        if record is before:
+            await self.confirm()
+        else:
+            await asyncio.shield(self._write(transactional_id, record))
+        return record, record is not before
+
+    async def confirm(self) -> None:
+        """Return when everything appended so far is stored and this broker has proved to be the host."""
+        await self._append([(b"", None)])
+
+    async def wait_for_markers(self, transactional_id: str) -> None:
+        """Until none of the id's markers is missing, or for MARKER_WAIT_S."""
+        completion = self._completions.get(transactional_id)
+        if completion is not None:
+            await asyncio.wait([completion.task], timeout=MARKER_WAIT_S)
+
+    def missing_markers(self, transactional_id: str) -> list[Participant]:
+        completion = self._completions.get(transactional_id)
+        return [] if completion is None else list(completion.missing)
+
+    def find_open(self, producer_id: int) -> str | None:
+        """The id under which this producer has an open transaction."""
+        found = (each for each in self._deadlines_s if self.records[each].ticket.producer_id == producer_id)
+        return next(found, None)
+
+    # --- upkeep, which raises StreamkeepError if it has to be tried again ---
+
+    async def abort_overdue(self) -> None:
+        for transactional_id in [each for each in self._deadlines_s if self._is_overdue(each)]:
+            await self._time_out(transactional_id)
+
+    def save_completed(self) -> None:
+        for transactional_id in list(islice(self._unsaved, RECORDS_AT_ONCE)):
+            self._write(transactional_id, self.records[transactional_id])
+
+    def expire(self, expiration_ms: int) -> None:
+        """Forget ids that have not been used for so long."""
+        is_expired = partial(machine.is_expired, now_ms=self._clock.now_ms(), expiration_ms=expiration_ms)
+        expired = [each for each, record in self.records.items() if is_expired(record)][:RECORDS_AT_ONCE]
+        if expired:
+            self._append([(each.encode(), None) for each in expired]).add_done_callback(_log_failure)
+        for each in expired:
+            del self.records[each]
+            self._unsaved.pop(each, None)
+
+    # --- inside ---
+
+    async def _context(self, transactional_id: str) -> machine.Context:
+        is_needed = machine.needs_producer_id(self.records.get(transactional_id))
+        producer_id = await self._environment.next_producer_id() if is_needed else 0
+        return machine.Context(self._clock.now_ms(), producer_id)
+
+    def _is_overdue(self, transactional_id: str) -> bool:
+        return self._deadlines_s.get(transactional_id, float("inf")) <= self._clock.monotonic()
+
+    async def _time_out(self, transactional_id: str) -> None:
+        context = await self._context(transactional_id)
+        if self._is_overdue(transactional_id):
+            request = AbortTransactionRequest(transactional_id=transactional_id, reason=ABORTED_BY_TIMEOUT)
+            self._write(transactional_id, machine.abort(request, self.records[transactional_id], context))
+            _logger.warning("the transaction of '%s' timed out and is aborted", transactional_id)
+
+    def _write(self, transactional_id: str, record: TransactionRecord) -> asyncio.Future[int]:
+        """Append and apply. If this raises, nothing has changed."""
+        stored = self._append([(transactional_id.encode(), record.SerializeToString())])
+        stored.add_done_callback(_log_failure)
+        self.records[transactional_id] = record
+        self._unsaved.pop(transactional_id, None)
+        self._follow_up(transactional_id, record, stored)
+        return stored
+
+    def _follow_up(
+        self, transactional_id: str, record: TransactionRecord, stored: asyncio.Future[int] | None
+    ) -> None:
+        """Start what the state calls for: the timeout, or the markers."""
+        if record.state == TRANSACTION_ONGOING:
+            left_ms = record.owner.timeout_ms - max(0, self._clock.now_ms() - record.started_ms)
+            self._deadlines_s.setdefault(transactional_id, self._clock.monotonic() + left_ms / 1000)
+        elif machine.is_preparing(record):
+            self._deadlines_s.pop(transactional_id, None)
+            task = run_watched(self._complete(transactional_id, stored), self._environment.on_failure)
+            self._completions[transactional_id] = _Completion(
+                task, dict.fromkeys(unpack(record.participants))
+            )
+
+    async def _complete(self, transactional_id: str, stored: asyncio.Future[int] | None) -> None:
+        """No transition leaves a PREPARE state, so the record stays as it is meanwhile."""
+        record = self.records[transactional_id]
+        if stored is not None:
+            await self._wait_until_durable(stored)
+        await self._environment.send_markers(record, self._completions[transactional_id].missing)
+        self.records[transactional_id] = machine.complete(record)
+        self._unsaved[transactional_id] = None
+        del self._completions[transactional_id]
+
+    async def _wait_until_durable(self, stored: asyncio.Future[int]) -> None:
+        """A record whose append failed is still in the log. It is durable once a later one is."""
+        attempt: Awaitable[object] = asyncio.shield(stored)
+        while True:
+            try:
+                await attempt
+            except StreamkeepError:
+                await self._clock.sleep(RETRY_S)
+                attempt = self.confirm()
+            else:
+                return
+
+
+def _log_failure(stored: asyncio.Future[int]) -> None:
+    if not stored.cancelled() and stored.exception() is not None:
+        _logger.info("the state of a transaction may not be stored: %s", stored.exception())

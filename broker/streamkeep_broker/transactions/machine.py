@@ -1,0 +1,236 @@
+"""The state machine of one transactional id (KIP-98, KIP-890). Pure.
+
+    EMPTY or COMPLETE_* --add--> ONGOING --end, abort--> PREPARE_* --complete--> COMPLETE_*
+
+Each function takes the id's record and returns the next one, or the same object if nothing changes, or raises
+the refusal. The step out of ONGOING decides the outcome for good. It also issues the next ticket, so whatever
+still carries the old one is recognized as late.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from streamkeep_broker.transactions.participants import pack, unpack
+from streamkeep_common.errors import (
+    ConcurrentTransactionsError,
+    InvalidRequestError,
+    InvalidTransactionStateError,
+    ProducerFencedError,
+    TransactionAbortedError,
+    UnknownTransactionalIdError,
+)
+from streamkeep_common.limits import MAX_PRODUCER_EPOCH, MAX_TRANSACTION_GROUPS, MAX_TRANSACTION_PARTITIONS
+from streamkeep_proto.v1.transactions_pb2 import (
+    ABORT_REASON_NONE,
+    ABORTED_BY_GROUP,
+    ABORTED_BY_NEW_PRODUCER,
+    ABORTED_BY_OPERATOR,
+    ABORTED_BY_PRODUCER,
+    ABORTED_BY_RETENTION,
+    ABORTED_BY_TIMEOUT,
+    TRANSACTION_COMPLETE_ABORT,
+    TRANSACTION_COMPLETE_COMMIT,
+    TRANSACTION_EMPTY,
+    TRANSACTION_ONGOING,
+    TRANSACTION_PREPARE_ABORT,
+    TRANSACTION_PREPARE_COMMIT,
+    AbortReason,
+    AbortTransactionRequest,
+    AddToTransactionRequest,
+    EndTransactionRequest,
+    TransactionOwner,
+    TransactionRecord,
+    TransactionTicket,
+)
+
+_REASONS = {
+    ABORTED_BY_PRODUCER: "its producer asked for that",
+    ABORTED_BY_TIMEOUT: "it was open for longer than transaction_timeout_ms={timeout_ms}",
+    ABORTED_BY_NEW_PRODUCER: "a new producer took over the transactional id",
+    ABORTED_BY_OPERATOR: "an operator asked for that",
+    ABORTED_BY_GROUP: "the consumer whose offsets it commits was removed from its group",
+    ABORTED_BY_RETENTION: "some of its records were deleted, by retention or on request, while it was open",
+}
+
+
+class Context(NamedTuple):
+    """What a transition needs besides the record and the request."""
+
+    now_ms: int
+    unused_producer_id: int = 0
+    """Required if `needs_producer_id` says so."""
+
+
+Transition = Callable[[TransactionRecord | None, Context], TransactionRecord]
+
+
+def needs_producer_id(record: TransactionRecord | None) -> bool:
+    """The id is new, or its epochs are used up."""
+    return record is None or record.ticket.producer_epoch + 1 >= MAX_PRODUCER_EPOCH
+
+
+def is_preparing(record: TransactionRecord) -> bool:
+    """The outcome is decided, and markers are missing."""
+    return record.state in (TRANSACTION_PREPARE_COMMIT, TRANSACTION_PREPARE_ABORT)
+
+
+def is_expired(record: TransactionRecord, *, now_ms: int, expiration_ms: int) -> bool:
+    """The id may be forgotten."""
+    is_idle = record.state != TRANSACTION_ONGOING and not is_preparing(record)
+    return is_idle and now_ms - record.updated_ms >= expiration_ms
+
+
+def initialize(
+    owner: TransactionOwner, record: TransactionRecord | None, context: Context
+) -> TransactionRecord:
+    """A producer takes over the id. The open transaction of its predecessor is aborted."""
+    if record is None:
+        ticket = TransactionTicket(producer_id=context.unused_producer_id, number=1)
+    elif record.owner.incarnation_id == owner.incarnation_id:
+        return record
+    elif record.state == TRANSACTION_ONGOING:
+        aborted = _decide(record, ABORTED_BY_NEW_PRODUCER, context)
+        aborted.owner.CopyFrom(owner)
+        return aborted
+    else:
+        _check_markers_stored(record)
+        ticket = _next_ticket(record, context)
+    return TransactionRecord(owner=owner, ticket=ticket, state=TRANSACTION_EMPTY, updated_ms=context.now_ms)
+
+
+def add(
+    request: AddToTransactionRequest, record: TransactionRecord | None, context: Context
+) -> TransactionRecord:
+    """Register participants. The first one opens the transaction."""
+    record = existing(request.transactional_id, record)
+    if not _is_about(request, record.ticket):
+        aborted = abort_error(request.transactional_id, record)
+        if aborted is not None and _is_about(request, record.ended):
+            raise aborted
+        raise ProducerFencedError(
+            f"epoch {request.producer_epoch} of producer {request.producer_id} is not the current "
+            f"transaction of '{request.transactional_id}'"
+        )
+    _check_markers_stored(record)
+    participants = pack([*unpack(record.participants), *unpack(request.participants)])
+    partitions = sum(len(topic.partitions) for topic in participants.topics)
+    if partitions > MAX_TRANSACTION_PARTITIONS or len(participants.groups) > MAX_TRANSACTION_GROUPS:
+        raise InvalidRequestError(
+            f"a transaction spans at most {MAX_TRANSACTION_PARTITIONS} partitions "
+            f"and {MAX_TRANSACTION_GROUPS} groups"
+        )
+    if participants == record.participants:
+        return record
+    return TransactionRecord(
+        owner=record.owner,
+        ticket=record.ticket,
+        state=TRANSACTION_ONGOING,
+        participants=participants,
+        started_ms=record.started_ms if record.state == TRANSACTION_ONGOING else context.now_ms,
+        updated_ms=context.now_ms,
+    )
+
+
+def end(
+    request: EndTransactionRequest, record: TransactionRecord | None, context: Context
+) -> TransactionRecord:
+    """The producer commits or aborts. If the transaction has ended already, that outcome stands."""
+    record = existing(request.transactional_id, record)
+    if request.incarnation_id != record.owner.incarnation_id:
+        raise _fenced_by(record.owner, request.transactional_id)
+    if record.HasField("ended") and request.ticket == record.ended:
+        return record
+    if request.ticket != record.ticket:
+        raise InvalidTransactionStateError(
+            f"'{request.transactional_id}' is at transaction {record.ticket.number}, "
+            f"and the request ends transaction {request.ticket.number}"
+        )
+    _check_markers_stored(record)
+    return _decide(record, ABORT_REASON_NONE if request.commit else ABORTED_BY_PRODUCER, context)
+
+
+def abort(
+    request: AbortTransactionRequest, record: TransactionRecord | None, context: Context
+) -> TransactionRecord:
+    """Somebody other than the producer aborts the open transaction, if the request matches it."""
+    record = existing(request.transactional_id, record)
+    matches = (
+        record.state == TRANSACTION_ONGOING
+        and request.incarnation_id in (b"", record.owner.incarnation_id)
+        and (not request.producer_id or _is_about(request, record.ticket))
+    )
+    return _decide(record, request.reason, context) if matches else record
+
+
+def complete(record: TransactionRecord) -> TransactionRecord:
+    """All markers are stored."""
+    assert is_preparing(record), "only a decided transaction has markers"
+    completed = copy(record)
+    completed.state = TRANSACTION_COMPLETE_ABORT if record.abort_reason else TRANSACTION_COMPLETE_COMMIT
+    completed.ClearField("participants")
+    return completed
+
+
+def existing(transactional_id: str, record: TransactionRecord | None) -> TransactionRecord:
+    """Raises UnknownTransactionalIdError for None."""
+    if record is None:
+        raise UnknownTransactionalIdError(f"there is no transactional id '{transactional_id}'")
+    return record
+
+
+def abort_error(transactional_id: str, record: TransactionRecord) -> TransactionAbortedError | None:
+    """Why the transaction that ended last was aborted, or None if it was not."""
+    if not record.abort_reason:
+        return None
+    reason = _REASONS[record.abort_reason].format(timeout_ms=record.owner.timeout_ms)
+    return TransactionAbortedError(
+        f"transaction {record.ended.number} of '{transactional_id}' was aborted: {reason}"
+    )
+
+
+def _decide(record: TransactionRecord, reason: AbortReason.ValueType, context: Context) -> TransactionRecord:
+    """A transaction without participants uses up its ticket too: a first batch may still be on its way."""
+    is_open = record.state == TRANSACTION_ONGOING
+    decided = TransactionRecord(
+        owner=record.owner,
+        ticket=_next_ticket(record, context),
+        state=TRANSACTION_PREPARE_ABORT if reason else TRANSACTION_PREPARE_COMMIT,
+        ended=record.ticket,
+        abort_reason=reason,
+        participants=record.participants,
+        started_ms=record.started_ms if is_open else 0,
+        updated_ms=context.now_ms,
+    )
+    return decided if is_open else complete(decided)
+
+
+def _next_ticket(record: TransactionRecord, context: Context) -> TransactionTicket:
+    last = record.ticket
+    if needs_producer_id(record):
+        return TransactionTicket(producer_id=context.unused_producer_id, number=last.number + 1)
+    return TransactionTicket(
+        producer_id=last.producer_id, producer_epoch=last.producer_epoch + 1, number=last.number + 1
+    )
+
+
+def _is_about(request: AddToTransactionRequest | AbortTransactionRequest, ticket: TransactionTicket) -> bool:
+    return (request.producer_id, request.producer_epoch) == (ticket.producer_id, ticket.producer_epoch)
+
+
+def _check_markers_stored(record: TransactionRecord) -> None:
+    if is_preparing(record):
+        raise ConcurrentTransactionsError(
+            f"the markers of transaction {record.ended.number} are still being written"
+        )
+
+
+def _fenced_by(owner: TransactionOwner, transactional_id: str) -> ProducerFencedError:
+    since = datetime.fromtimestamp(owner.since_ms // 1000, UTC)
+    return ProducerFencedError(
+        f"'{owner.client_id}' at {owner.client_address} took over the transactional id "
+        f"'{transactional_id}' at {since:%Y-%m-%d %H:%M:%S} UTC"
+    )

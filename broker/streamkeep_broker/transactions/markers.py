@@ -1,0 +1,73 @@
+"""Brings the outcome of a transaction to its participants, for as long as that takes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from random import Random
+
+from streamkeep_broker.transactions.participants import Participant, locate, pack, unpack
+from streamkeep_broker.transactions.peers import Peers
+from streamkeep_common.errors import StreamkeepError, raise_if_error
+from streamkeep_common.methods import WRITE_MARKERS
+from streamkeep_common.retry import Backoff, RetryPolicy
+from streamkeep_common.seams import Clock
+from streamkeep_proto.v1.transactions_pb2 import (
+    TRANSACTION_PREPARE_COMMIT,
+    TransactionRecord,
+    WriteMarkersRequest,
+)
+
+_RETRY = RetryPolicy(first_wait_ms=10, max_wait_ms=100)
+
+_logger = logging.getLogger(__name__)
+
+
+class MarkerSender:
+    """Makes one call to each leader in each round."""
+
+    def __init__(self, peers: Peers, *, clock: Clock, rng: Random) -> None:
+        self._peers = peers
+        self._clock = clock
+        self._rng = rng
+
+    async def send(self, record: TransactionRecord, missing: dict[Participant, None]) -> None:
+        """Remove participants from `missing` as their markers are stored, and return when none is left."""
+        backoff = Backoff(_RETRY, self._rng)
+        while True:
+            leaders = self._by_leader(missing)
+            await asyncio.gather(
+                *(self._send_to(leader, led, record, missing) for leader, led in leaders.items())
+            )
+            if not missing:
+                return
+            await self._clock.sleep(backoff.next_wait_s())
+
+    def _by_leader(self, missing: dict[Participant, None]) -> dict[int, list[Participant]]:
+        """A host registers only what its image has, and its successor has a later image. So a partition that
+        is not in the image was deleted, and needs no marker."""
+        leaders: dict[int, list[Participant]] = {}
+        for participant in list(missing):
+            partition = locate(self._peers.image, participant)
+            if partition is None:
+                del missing[participant]
+            elif partition.leader:
+                leaders.setdefault(partition.leader, []).append(participant)
+        return leaders
+
+    async def _send_to(
+        self, leader: int, led: list[Participant], record: TransactionRecord, missing: dict[Participant, None]
+    ) -> None:
+        request = WriteMarkersRequest(
+            producer_id=record.ended.producer_id,
+            marker_epoch=record.ended.producer_epoch + 1,
+            commit=record.state == TRANSACTION_PREPARE_COMMIT,
+            participants=pack(led),
+        )
+        try:
+            response = await self._peers.call(leader, WRITE_MARKERS, request)
+            for participant in unpack(response.stored):
+                missing.pop(participant, None)
+            raise_if_error(response.error)
+        except StreamkeepError as error:
+            _logger.debug("markers of producer %d are sent again: %s", request.producer_id, error)

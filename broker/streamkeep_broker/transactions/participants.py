@@ -1,0 +1,43 @@
+"""The partitions and groups that take part in a transaction, as values and as messages. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from streamkeep_common.image import ClusterImage, PartitionImage
+from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
+from streamkeep_proto.v1.groups_pb2 import TopicPartitions
+from streamkeep_proto.v1.transactions_pb2 import Participants
+
+Participant = tuple[bytes, int] | str
+"""A topic id with a partition number, or the name of a group."""
+
+
+def unpack(message: Participants) -> list[Participant]:
+    partitions = [(topic.topic_id, number) for topic in message.topics for number in topic.partitions]
+    return [*partitions, *message.groups]
+
+
+def pack(participants: Iterable[Participant]) -> Participants:
+    """Each participant once."""
+    topics: dict[bytes, list[int]] = {}
+    groups = []
+    for each in dict.fromkeys(participants):
+        if isinstance(each, str):
+            groups.append(each)
+        else:
+            topics.setdefault(each[0], []).append(each[1])
+    return Participants(
+        topics=[
+            TopicPartitions(topic_id=each, partitions=sorted(numbers)) for each, numbers in topics.items()
+        ],
+        groups=groups,
+    )
+
+
+def locate(image: ClusterImage, participant: Participant) -> PartitionImage | None:
+    """The partition whose leader stores the participant's marker, or None if the image does not have it."""
+    if not isinstance(participant, str):
+        return image.partition(*participant)
+    topic = image.topic(OFFSETS_TOPIC)
+    return None if topic is None else topic.partitions[partition_of_group(participant)]

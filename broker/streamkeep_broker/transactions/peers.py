@@ -1,0 +1,74 @@
+"""Calls of TransactionService from one broker to another, or to itself without the network."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TypeVar, cast
+
+from google.protobuf.message import Message
+
+from streamkeep_common.errors import LeaderNotAvailableError, TimedOutError, from_rpc
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.seams.network import CallInfo, Channel, Network, RpcError, Service, UnaryMethod
+
+CALL_TIMEOUT_S = 4.0
+
+Q = TypeVar("Q", bound=Message)
+R = TypeVar("R", bound=Message)
+
+
+class Peers:
+    """The brokers of the cluster. `local` is this broker's own service; it is set before the first call."""
+
+    local: Service
+
+    def __init__(self, broker_id: int, network: Network) -> None:
+        self.image = ClusterImage()
+        self._broker_id = broker_id
+        self._network = network
+        self._channels: dict[int, tuple[str, Channel]] = {}
+        self._waiting: dict[asyncio.Timeout, int] = {}
+        """The calls under way, with the broker that each waits for."""
+
+    def image_changed(self, image: ClusterImage) -> None:
+        """Give up the calls to brokers that are fenced now: a stopped process keeps its connections open."""
+        self.image = image
+        for timeout, broker_id in self._waiting.items():
+            broker = image.brokers.get(broker_id)
+            if (broker is None or broker.fenced) and not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time())
+
+    async def call(self, broker_id: int, method: UnaryMethod[Q, R], request: Q) -> R:
+        """One attempt. Raises StreamkeepError if the call fails as a whole."""
+        timeout = asyncio.timeout(CALL_TIMEOUT_S)
+        try:
+            async with timeout:
+                self._waiting[timeout] = broker_id
+                if broker_id == self._broker_id:
+                    return cast("R", await self.local.unary[method](request, CallInfo(peer="")))
+                channel = await self._channel(broker_id)
+                return await channel.call(method, request, timeout_s=CALL_TIMEOUT_S)
+        except TimeoutError:
+            raise TimedOutError(f"broker {broker_id} has not answered") from None
+        except RpcError as error:
+            raise from_rpc(error) from None
+        finally:
+            self._waiting.pop(timeout, None)
+
+    async def close(self) -> None:
+        channels, self._channels = self._channels, {}
+        for _, channel in channels.values():
+            await channel.close()
+
+    async def _channel(self, broker_id: int) -> Channel:
+        broker = self.image.brokers.get(broker_id)
+        if broker is None:
+            raise LeaderNotAvailableError("the partition has no leader")
+        address, known = self._channels.get(broker_id, ("", None))
+        if known is not None and address == broker.address:
+            return known
+        channel = self._network.dial(broker.address)
+        self._channels[broker_id] = (broker.address, channel)
+        if known is not None:
+            await known.close()
+        return channel

@@ -1,0 +1,55 @@
+"""The offsets that one transaction commits for one consumer."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from streamkeep.groups.offsets import CommittedOffset, topic_offsets
+from streamkeep.producer.transaction_session import TransactionSession
+from streamkeep.topic_partition import TopicPartition
+
+if TYPE_CHECKING:
+    from streamkeep.consumer.transactional import TransactionalConsumer
+
+
+class TransactionOffsets:
+    """Collects offsets while the transaction is open, and sends them when it commits."""
+
+    def __init__(self, consumer: TransactionalConsumer, *, began_s: float) -> None:
+        self.consumer = consumer
+        self._commits = consumer._join_transaction()
+        self.member = consumer._member()
+        self._began_s = began_s
+        self._offsets: dict[TopicPartition, CommittedOffset] | None = None
+        self._chosen: list[TopicPartition] = []
+        self._covers_positions = False
+
+    def add(self, given: Mapping[TopicPartition, CommittedOffset] | None) -> None:
+        """These offsets, or the consumer's positions as they are now."""
+        self._offsets = {**(self._offsets or {}), **self.consumer._claim_offsets(given)}
+        self.member = self.consumer._member()
+        if given is None:
+            self._covers_positions = True
+        else:
+            self._chosen = list(dict.fromkeys([*self._chosen, *given]))
+
+    def close(self) -> None:
+        """The transaction is about to commit: take the positions unless the program has named offsets."""
+        if self._offsets is None:
+            self.add(None)
+
+    async def stage(self, session: TransactionSession) -> None:
+        """Raises if another member may process the same records. That is checked last: once the offsets are
+        pending, the next owner of a partition waits for the outcome."""
+        if self._offsets:
+            topic_ids = await self.consumer._ids_of_read_topics(self._offsets)
+            await session.stage(self.member, topic_offsets(self._offsets, topic_ids))
+        uncommitted = self._commits.uncommitted
+        conflict = uncommitted.conflict if self._covers_positions else None
+        conflict = conflict or uncommitted.conflict_in(self._chosen, since_s=self._began_s)
+        if conflict is not None:
+            raise conflict.with_traceback(None)
+
+    def committed(self) -> None:
+        self._commits.committed_in_transaction(self._offsets or {})

@@ -1,0 +1,119 @@
+"""A transactional producer's requests to the host of its id and to the hosts of groups."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from streamkeep.client import Client
+from streamkeep.producer.options import ProducerOptions
+from streamkeep.transaction_hosts import Host, group_host, transaction_host
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import (
+    ProducerFencedError,
+    StreamkeepError,
+    TransactionAbortedError,
+    UnknownTransactionalIdError,
+    from_proto,
+)
+from streamkeep_common.limits import ID_BYTES, MAX_GROUP_NAME
+from streamkeep_common.methods import END_TRANSACTION, INIT_TRANSACTIONS, STAGE_OFFSETS
+from streamkeep_proto.v1.groups_pb2 import TopicOffsets
+from streamkeep_proto.v1.transactions_pb2 import (
+    EndTransactionRequest,
+    InitTransactionsRequest,
+    StageOffsetsRequest,
+    TransactionTicket,
+)
+
+if TYPE_CHECKING:
+    from streamkeep.consumer.transactional import GroupMember
+
+_logger = get_logger(__name__)
+
+
+class TransactionSession:
+    """Holds the ticket of the current transaction. Its user makes one request to the id's host at a time."""
+
+    def __init__(self, client: Client, options: ProducerOptions) -> None:
+        self.fenced: ProducerFencedError | None = None
+        self._client = client
+        self._options = options
+        self._incarnation_id = client.rng.randbytes(ID_BYTES)
+        self._host = transaction_host(client, options.transactional_id)
+        self._group_hosts: dict[str, Host] = {}
+        self._tied_members: dict[str, str] = {}
+        self._ticket: TransactionTicket | None = None
+        self._is_ticket_used = False
+
+    async def initialize(self) -> TransactionTicket:
+        """Take over the transactional id, unless this producer holds it."""
+        if self._ticket is None:
+            request = InitTransactionsRequest(
+                transactional_id=self._options.transactional_id,
+                incarnation_id=self._incarnation_id,
+                timeout_ms=self._options.transaction_timeout_ms,
+                client_id=(self._options.client_id or Path(sys.argv[0]).name)[:MAX_GROUP_NAME],
+            )
+            timeout_s = self._client.request_timeout_s
+            self._ticket = (await self._host.call(INIT_TRANSACTIONS, request, timeout_s=timeout_s)).ticket
+        return self._ticket
+
+    async def begin(self) -> TransactionTicket:
+        """An unused ticket. An abort that has not reached the host yet is sent first."""
+        if self._is_ticket_used:
+            await self.end(commit=False, timeout_s=self._client.request_timeout_s)
+        ticket = await self.initialize()
+        self._is_ticket_used = True
+        return ticket
+
+    async def end(self, *, commit: bool, timeout_s: float) -> StreamkeepError | None:
+        """Why the transaction is aborted, or None if it is committed. Raises if the host does not say."""
+        if self.fenced is not None:
+            raise self.fenced.with_traceback(None)
+        request = EndTransactionRequest(
+            transactional_id=self._options.transactional_id,
+            incarnation_id=self._incarnation_id,
+            ticket=self._ticket,
+            commit=commit,
+        )
+        try:
+            response = await self._host.call(END_TRANSACTION, request, timeout_s=timeout_s)
+        except ProducerFencedError as error:
+            self.fenced = error
+            raise
+        except UnknownTransactionalIdError as error:
+            self._ticket, self._is_ticket_used = None, False
+            self._tied_members.clear()
+            return TransactionAbortedError(f"the transactional id has expired: {error.message}")
+        self._ticket, self._is_ticket_used = response.ticket, False
+        return from_proto(response.aborted) if response.HasField("aborted") else None
+
+    async def stage(self, member: GroupMember, topics: Sequence[TopicOffsets]) -> None:
+        """Make these offsets a part of the current transaction."""
+        if member.group not in self._group_hosts:
+            self._group_hosts[member.group] = group_host(self._client, member.group)
+        request = StageOffsetsRequest(
+            transactional_id=self._options.transactional_id,
+            incarnation_id=self._incarnation_id,
+            ticket=self._ticket,
+            group=member.group,
+            member_id=member.member_id,
+            member_epoch=member.epoch,
+            topics=topics,
+        )
+        await self._group_hosts[member.group].call(
+            STAGE_OFFSETS, request, timeout_s=self._client.request_timeout_s
+        )
+        self._tied_members[member.group] = member.member_id
+
+    async def tie(self, member: GroupMember) -> None:
+        """Have the group abort this producer's transaction when it removes the member. That only spares
+        readers a wait, so a failure is left for the commit to find."""
+        if member.member_id and self._tied_members.get(member.group) != member.member_id:
+            try:
+                await self.stage(member, ())
+            except StreamkeepError as error:
+                _logger.info("group '%s' does not know this producer yet: %s", member.group, error)

@@ -1,0 +1,84 @@
+"""What a transactional id adds to a producer: it takes records only while a transaction is open.
+
+Between transactions the tables of the fast paths are empty, so every send reaches `_check_transaction`, and
+producers without an id pay nothing for the check.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
+
+from streamkeep.producer.encoding_producer import EncodingProducer
+from streamkeep.producer.sender import Sender
+from streamkeep.producer.transaction_session import TransactionSession
+from streamkeep.producer.transaction_state import Phase, TransactionState
+from streamkeep.producer.transactional_sender import TransactionalSender
+from streamkeep_common.client_log import get_logger
+
+if TYPE_CHECKING:
+    from streamkeep.consumer.transactional import TransactionalConsumer
+
+_logger = get_logger(__name__)
+
+
+class TransactionalProducer(EncodingProducer):
+    """See `Producer`."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._session = (
+            TransactionSession(self._client, self._options) if self._options.transactional_id else None
+        )
+        self._latest: TransactionState | None = None
+        self._consumers: WeakKeyDictionary[TransactionalConsumer, None] = WeakKeyDictionary()
+        self._beginning = asyncio.Lock()
+
+    async def start(self) -> None:
+        """Make it ready; connections are made when they are needed. Raises ClosedError after `close`.
+
+        With a `transactional_id` it also fences the earlier producer of that id and waits until that one's
+        transaction has ended. Raises UnsupportedFeatureError below feature level 5.
+        """
+        await super().start()
+        if self._session is not None:
+            async with self._beginning:
+                await self._session.initialize()
+
+    def _make_sender(self) -> Sender:
+        if self._session is None:
+            return super()._make_sender()
+        return TransactionalSender(self._client, self._options, self._pool)
+
+    async def _finish(self, sender: Sender) -> None:
+        if self._latest is not None and self._latest.phase is Phase.OPEN:
+            _logger.warning("the producer is closed with an open transaction, which is aborted")
+            await self._latest.abort()
+        await super()._finish(sender)
+
+    async def _begin(self, consumer: TransactionalConsumer | None) -> TransactionState:
+        sender, session = self._running(), self._session
+        if session is None or not isinstance(sender, TransactionalSender):
+            raise ValueError(
+                "for transactions a producer needs an id: Producer(..., transactional_id='name')"
+            )
+        async with self._beginning:
+            if self._latest is not None:
+                self._latest.check_ended()
+            state = TransactionState(
+                session,
+                sender,
+                self._options,
+                consumers=self._consumers,
+                began_s=self._clock.monotonic(),
+                on_closed=self._refuse_records,
+            )
+            offsets = None if consumer is None else state.offsets_of(consumer)
+            ticket = await session.begin()
+            if offsets is not None:
+                await session.tie(offsets.member)
+            self._accept_records()
+            sender.begin(ticket)
+            self._latest = self._open_transaction = state
+            return state

@@ -1,0 +1,151 @@
+"""Read, process, write: offsets in transactions, while groups change."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from streamkeep import CommittedOffset, errors
+from tests.sim.seed_run import until
+from tests.sim.transaction_cases.stage import play, staged, write_both
+
+
+async def copy(consumer, producer):
+    """The loop of docs/transactions.md, until the consumer is idle."""
+    async for batch in consumer.batches():
+        with suppress(errors.TransactionAbortedError):
+            async with producer.transaction(consumer) as transaction:
+                await transaction.send_many("out", batch.values)
+
+
+@staged()
+async def test_offsets_are_committed_with_the_records_and_an_abort_reads_them_again(stage):
+    values = await stage.fill(5)
+    consumer, producer = await stage.member(idle_timeout_ms=500), await stage.producer()
+    turn = 0
+    async for record in consumer:
+        before, turn = await stage.offsets(), turn + 1
+        transaction = await producer.begin_transaction()
+        await (await transaction.send("out", record.value))
+        if turn % 3:
+            transaction.commit_offsets(consumer)
+            await transaction.commit()
+            assert await stage.offsets() == {**before, record.partition: record.offset + 1}
+        else:
+            await transaction.abort()
+            assert await stage.offsets() == before
+    assert await stage.read() == values
+
+
+@staged()
+async def test_a_consumer_without_membership_commits_chosen_offsets_with_metadata(stage):
+    consumer, producer = await stage.consumer(group="g"), await stage.producer()
+    await consumer.assign([("in", 0)])
+    async with producer.transaction() as transaction:
+        transaction.commit_offsets(consumer, {("in", 0): CommittedOffset(3, "state")})
+    assert (await consumer.committed())["in", 0][:2] == (3, "state")
+
+
+@staged()
+async def test_ways_to_process_a_record_twice_or_never_are_refused(stage):
+    await stage.fill(1)
+    consumer, producer = await stage.member(), await stage.producer()
+    record = await anext(consumer)
+    await (await producer.begin_transaction(consumer)).abort()
+    with pytest.raises(errors.InvalidTransactionStateError, match="iterate again"):
+        async with producer.transaction(consumer) as transaction:
+            await transaction.send("out", record.value)
+    with pytest.raises(ValueError, match="commit_interval_ms"):
+        await producer.begin_transaction(await stage.member(commit_interval_ms=100))
+    assert await stage.read() == []
+
+
+@pytest.mark.parametrize("has_partitions_back", [False, True])
+@pytest.mark.parametrize("is_chosen", [False, True])
+def test_offsets_for_a_group_that_moved_on_abort_the_transaction(is_chosen, has_partitions_back):
+    async def story(stage):
+        values = await stage.fill(3)
+        slow = await stage.member(stage.client_on("slow"), session_timeout_ms=1_000, idle_timeout_ms=500)
+        producer, record = await stage.producer(), await anext(slow)
+        stage.cluster.fabric.cut_both("slow", "broker-1")
+        other = await stage.member(idle_timeout_ms=3_000)
+        await copy(other, await stage.producer("other"))
+        if has_partitions_back:
+            await other.close()
+            stage.cluster.fabric.heal()
+            await until(lambda: any(slow.position(each) == 3 for each in slow.assignment()), 30, "it is back")
+        with pytest.raises(errors.TransactionAbortedError, match="member"):
+            async with producer.transaction() as transaction:
+                await transaction.send("out", record.value)
+                transaction.commit_offsets(slow, {("in", record.partition): 1} if is_chosen else None)
+        stage.cluster.fabric.heal()
+        await copy(slow, producer)
+        assert (await stage.read(), await stage.offsets()) == (values, {0: 3, 1: 3})
+
+    play(story)
+
+
+@staged()
+async def test_a_partition_that_is_revoked_in_the_middle_of_a_transaction_aborts_it(stage):
+    values = await stage.fill(3)
+    first, producer = await stage.member(idle_timeout_ms=500), await stage.producer()
+    with pytest.raises(errors.TransactionAbortedError, match="went to another member"):
+        async with producer.transaction(first) as transaction:
+            async for record in first:
+                await transaction.send("out", record.value)
+            await copy(await stage.member(idle_timeout_ms=500), await stage.producer("second"))
+    await copy(first, producer)
+    assert await stage.read() == values
+
+
+@staged()
+async def test_members_that_come_and_go_abort_nothing_in_a_loop_of_one_transaction_a_record(stage):
+    values = await stage.fill(40)
+
+    async def work(number):
+        await stage.sleep(number * 0.3)
+        consumer, producer = await stage.member(idle_timeout_ms=1_000), await stage.producer(f"tx-{number}")
+        async for record in consumer:
+            async with producer.transaction(consumer) as transaction:
+                await transaction.send("out", record.value)
+                await stage.sleep(0.02)
+            if number and record.offset % 5 == 0:
+                break
+        await consumer.close()
+
+    await asyncio.gather(*map(work, range(4)))
+    assert await stage.read() == values
+
+
+@pytest.mark.parametrize("instance_id", ["", "static"])
+def test_the_transaction_of_a_hung_member_is_aborted_before_its_partitions_are_given_out(instance_id):
+    async def story(stage):
+        await stage.fill(1)
+        client = stage.client_on("hung")
+        hung = await stage.member(client, session_timeout_ms=1_000, instance_id=instance_id)
+        await anext(hung)
+        transaction = await (await stage.producer("hung", client)).begin_transaction(hung)
+        await write_both(transaction, b"hung")
+        stage.cluster.fabric.cut_both("hung", "broker-1")
+        async with asyncio.timeout(3):
+            await anext(await stage.member(instance_id=instance_id))
+        assert await stage.admin.list_open_transactions([("out", 0), ("out", 1)]) == []
+        stage.cluster.fabric.heal()
+        with pytest.raises(errors.TransactionAbortedError, match="removed from its group"):
+            await transaction.commit()
+
+    play(story)
+
+
+@staged()
+async def test_closing_a_consumer_leaves_a_later_transaction_of_its_producer_alone(stage):
+    values = await stage.fill(1)
+    consumer, producer = await stage.member(idle_timeout_ms=500), await stage.producer()
+    await copy(consumer, producer)
+    async with producer.transaction() as transaction:
+        await write_both(transaction, b"last")
+        await consumer.close()
+        await stage.sleep(1)
+    assert await stage.read() == [*values, b"last", b"last"]
+    (await stage.admin.delete_groups(["g"])).values_or_raise()
+    assert await stage.admin.list_groups() == []
