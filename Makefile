@@ -60,8 +60,9 @@ clean:
 
 # Three replicas beside a real Apache Kafka's, in one run; NODES=1: one of each. Fetches the peer into .bench/
 # (needs java and mvn). FOLDER=/dev/shm/bench: both on a RAM disk, which shows what is theirs and what the disk's.
+# ONLY=records|transactions runs one part.
 bench: setup
-	$(BIN)/python -m tests.bench $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER))
+	$(BIN)/python -m tests.bench $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(NODES),--nodes $(NODES)) $(if $(FOLDER),--folder $(FOLDER)) $(if $(ONLY),--only $(ONLY))
 
 # Consumer groups: rebalances beside a real Kafka's (PEER=none: without), failover, commits, size, reading speed.
 bench-groups: setup

@@ -71,7 +71,9 @@ async def consume_with_group(
     await consumer.subscribe(topics, on_revoked=printed.commit, on_lost=printed.forget)
     async with _committing(printed), aclosing(consumer.batches(until=ends)) as batches:
         async for batch in batches:
-            printed.add(batch.topic_partition, await sink.take(batch))
+            position = consumer.position(batch.topic_partition)  # behind the markers that follow the batch
+            printed_end = await sink.take(batch)
+            printed.add(batch.topic_partition, position if printed_end == batch.next_offset else printed_end)
             if sink.is_full:
                 break
     if not consumer.assignment():

@@ -13,7 +13,7 @@ from streamctl.partitions import parse_partition
 from streamctl.records.offset_grammar import Kind, Position, resolve
 from streamctl.topic_names import is_pattern, listed, matching
 from streamkeep import StreamkeepError, TopicPartition
-from streamkeep.offsets import AtTime
+from streamkeep.offsets import AtTime, Isolation
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -57,7 +57,10 @@ async def named_partitions(cluster: Cluster, names: Sequence[str]) -> list[Topic
 
 
 async def find_offsets(
-    cluster: Cluster, partitions: Iterable[TopicPartition], *positions: Position | None
+    cluster: Cluster,
+    partitions: Iterable[TopicPartition],
+    *positions: Position | None,
+    isolation: Isolation = "read_uncommitted",
 ) -> dict[TopicPartition, PartitionOffsets | StreamkeepError]:
     """Of each partition, or why its leader does not tell. Of the positions one at most may be a time."""
     wanted = list(partitions)
@@ -66,8 +69,8 @@ async def find_offsets(
     admin = cluster.admin
     earliest, latest, at = await asyncio.gather(
         admin.list_offsets(dict.fromkeys(wanted, "earliest")),
-        admin.list_offsets(dict.fromkeys(wanted, "latest")),
-        admin.list_offsets({each: AtTime(times[0]) for each in wanted} if times else {}),
+        admin.list_offsets(dict.fromkeys(wanted, "latest"), isolation=isolation),
+        admin.list_offsets({each: AtTime(times[0]) for each in wanted} if times else {}, isolation=isolation),
     )
     return {each: _offsets(earliest[each], latest[each], at.get(each)) for each in wanted}
 

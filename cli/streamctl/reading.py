@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from streamctl.records.format_string import Formatter
     from streamctl.records.offset_grammar import OffsetRange
     from streamctl.topic_choice import TopicChoice
+    from streamkeep.offsets import Isolation
 
 DEFAULT_FORMAT = "%s\\n"
 DEFAULT_START = "start"
@@ -47,6 +48,7 @@ class Reading:
     framing: str | None
     group: str | None
     rack: str
+    isolation: Isolation
 
     @property
     def idle_timeout_ms(self) -> int | None:

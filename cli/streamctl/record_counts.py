@@ -1,4 +1,4 @@
-"""How many records there are between offsets: where compaction has removed some, only reading tells."""
+"""How many records there are between offsets: after compaction or transactions, only reading tells."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ async def count_records(
 ) -> dict[TopicPartition, tuple[int, int, int]]:
     """Of the named partitions, or of all: from which offset to which, and how many records are there."""
     wanted = await named_partitions(cluster, names)
-    starts = known_offsets(await find_offsets(cluster, wanted, first))
-    stops = known_offsets(await find_offsets(cluster, wanted, last))
+    starts = known_offsets(await find_offsets(cluster, wanted, first, isolation="read_committed"))
+    stops = known_offsets(await find_offsets(cluster, wanted, last, isolation="read_committed"))
     spans = {
         each: (
             max(starts[each].resolve(first), starts[each].earliest),
@@ -31,13 +31,17 @@ async def count_records(
     }
     counts = {each: max(end - begin, 0) for each, (begin, end) in spans.items()}
     sizes = await cluster.admin.replica_sizes()
-    compacted = {
+    sparse = {
         each: span
         for each, span in spans.items()
-        if counts[each] and any(replica.compacted_end > span[0] for replica in sizes.get(each, {}).values())
+        if counts[each]
+        and any(
+            max(replica.compacted_end, replica.markers_end) > span[0]
+            for replica in sizes.get(each, {}).values()
+        )
     }
-    if compacted:
-        counts |= await _read(cluster, compacted)
+    if sparse:
+        counts |= await _read(cluster, sparse)
     return {each: (*span, counts[each]) for each, span in spans.items()}
 
 

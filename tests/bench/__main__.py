@@ -9,23 +9,18 @@ favour: its acknowledgement means the page caches of all replicas in sync, ours 
 from __future__ import annotations
 
 import argparse
-import os
 import sys
 from pathlib import Path
 
+from tests.bench import transactions
 from tests.bench.disk import flushed_mb_s, wait_until_removed
 from tests.bench.driver import Driver
 from tests.bench.peers.kafka import Kafka
 from tests.bench.peers.streamkeep import Streamkeep
-from tests.bench.report import LATENCY_TOPICS, RATES, Figures, report
+from tests.bench.report import LATENCY_TOPICS, RATES, Figures, report, resident_mib
 from tests.bench.rounds import Round
 
 WORK = Path(__file__).resolve().parents[2] / ".bench"
-
-
-def resident_mib(pids: list[int]) -> float:
-    pages = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in pids)
-    return pages * os.sysconf("SC_PAGESIZE") / 2**20
 
 
 def memory(kafka: Kafka, ours: Streamkeep) -> str:
@@ -69,6 +64,7 @@ def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make bench", description=__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="counted rounds (default 3)")
     parser.add_argument("--nodes", type=int, choices=sorted(RATES), default=3, help="of each (default 3)")
+    parser.add_argument("--only", choices=("records", "transactions"), help="one part (default: both)")
     parser.add_argument("--share", type=float, default=1.0, help="of the records (default 1: 2 M of 100 B)")
     parser.add_argument(
         "--kafka-batch-bytes",
@@ -85,6 +81,28 @@ def options() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def compare_records(kafka: Kafka, ours: Streamkeep, folder: Path, arguments: argparse.Namespace) -> None:
+    nodes: int = arguments.nodes
+    disk_mb_s = flushed_mb_s(folder, nodes)
+    disk = f"the disk flushes {nodes} files at once with {disk_mb_s:.0f} MB/s each"
+    print(f"Kafka's batch.size: {arguments.kafka_batch_bytes}; {disk}")
+    their_driver = Driver(
+        kafka.python,
+        "drive_kafka.py",
+        kafka.bootstrap,
+        replicas=nodes,
+        batch_bytes=arguments.kafka_batch_bytes,
+    )
+    our_driver = Driver(ours.python, "drive_streamkeep.py", ours.bootstrap, replicas=nodes)
+    theirs, mine = measure(folder, arguments, their_driver, our_driver)
+    their_driver.close()
+    our_driver.close()
+    print(f"nodes and replicas: {nodes}; an acknowledgement means, on all replicas in sync:")
+    print("Streamkeep fsync, Kafka page cache")
+    report(nodes, theirs, mine, disk_mb_s=disk_mb_s)
+    print(f"memory, after: {memory(kafka, ours)}")
+
+
 def main() -> int:
     arguments = options()
     nodes: int = arguments.nodes
@@ -96,24 +114,10 @@ def main() -> int:
         our_start = ours.start()
         print(f"ready after: Streamkeep {our_start:.2f} s, Kafka {kafka_start:.2f} s")
         print(f"memory, idle: {memory(kafka, ours)}")
-        disk_mb_s = flushed_mb_s(folder, nodes)
-        disk = f"the disk flushes {nodes} files at once with {disk_mb_s:.0f} MB/s each"
-        print(f"Kafka's batch.size: {arguments.kafka_batch_bytes}; {disk}")
-        their_driver = Driver(
-            kafka.python,
-            "drive_kafka.py",
-            kafka.bootstrap,
-            replicas=nodes,
-            batch_bytes=arguments.kafka_batch_bytes,
-        )
-        our_driver = Driver(ours.python, "drive_streamkeep.py", ours.bootstrap, replicas=nodes)
-        theirs, mine = measure(folder, arguments, their_driver, our_driver)
-        their_driver.close()
-        our_driver.close()
-        print(f"nodes and replicas: {nodes}; an acknowledgement means, on all replicas in sync:")
-        print("Streamkeep fsync, Kafka page cache")
-        report(nodes, theirs, mine, disk_mb_s=disk_mb_s)
-        print(f"memory, after: {memory(kafka, ours)}")
+        if arguments.only != "transactions":
+            compare_records(kafka, ours, folder, arguments)
+        if arguments.only != "records":
+            transactions.compare(kafka, ours, nodes=nodes, rounds=arguments.rounds, share=arguments.share)
         return 0
     finally:
         ours.stop()

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import NamedTuple
 
 from tests.bench.rounds import SHAPES
@@ -96,6 +98,11 @@ def report(nodes: int, theirs: Figures, mine: Figures, *, disk_mb_s: float) -> N
         remarks = f"{mine.spread(latency.ours):.2f}, {theirs.spread(latency.theirs):.2f}"
         print(f"{latency.ours:26}{figures[0]:>11.2f} ms{figures[1]:>11.2f} ms{_ratio(*figures)}   {remarks}")
     print(f"64 callers, one 100 B record each: {mine.best('callers'):,.0f} acks/s")
+
+
+def resident_mib(pids: list[int]) -> float:
+    pages = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in pids)
+    return pages * os.sysconf("SC_PAGESIZE") / 2**20
 
 
 def _ratio(ours: float, theirs: float) -> str:

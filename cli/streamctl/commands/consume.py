@@ -149,6 +149,14 @@ streamctl consume flights -g delays
     help="Where this runs: partitions with an in-sync replica on a broker of that rack are read from there."
     "  [default: from their leaders]",
 )
+@click.option(
+    "--isolation",
+    type=click.Choice(("read_committed", "read_uncommitted")),
+    default="read_committed",
+    show_default=True,
+    help="read_committed leaves out aborted records, and the end of a partition is its first open transaction."
+    " read_uncommitted prints everything.",
+)
 @cluster_options
 @pass_invocation
 def consume(invocation: Invocation, /, **asked: Any) -> None:
@@ -183,7 +191,12 @@ async def _consume(
 
     async with (
         connected(invocation) as cluster,
-        Consumer(cluster.client, rack=reading.rack, idle_timeout_ms=reading.idle_timeout_ms) as consumer,
+        Consumer(
+            cluster.client,
+            rack=reading.rack,
+            isolation=reading.isolation,
+            idle_timeout_ms=reading.idle_timeout_ms,
+        ) as consumer,
     ):
         counts = await _partition_counts(cluster)
         choice.check(counts)
@@ -216,6 +229,7 @@ async def _consume_with(
             group=reading.group or "",
             start=start,
             rack=reading.rack,
+            isolation=reading.isolation,
             idle_timeout_ms=reading.idle_timeout_ms,
         ) as consumer,
     ):

@@ -42,7 +42,8 @@ def records() -> None:
 def count(invocation: Invocation, /, *, names: tuple[str, ...], start: str, stop: str) -> None:
     """Count the records of partitions by their offsets, without reading them; of all if none is named.
 
-    Those of a compacted partition are read, for it has fewer records than offsets.
+    A partition that is compacted or has transactions is read, because it has fewer records than offsets.
+    Records of aborted transactions do not count, and counting stops at the first open transaction.
 
     \b
     streamctl records count flights

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 from streamctl.records.json_text import JsonFields, bytes_fields, header_fields
 from streamkeep_common.records.codecs import codec_of
 from streamkeep_common.records.decode import RecordColumns, decode_batch
+from streamkeep_common.records.frame import ABORT, CONTROL, TRANSACTIONAL
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
@@ -29,9 +30,23 @@ def batch_fields(position: int, batch: RecordBatch) -> JsonFields:
         "producer_id": batch.producer_id,
         "producer_epoch": batch.producer_epoch,
         "base_sequence": batch.base_sequence,
+        "transactional": bool(batch.attributes & TRANSACTIONAL),
+        "marker": _marker(batch),
         "header_crc32c": f"{batch.header_crc32c:08x}",
         "records_crc32c": f"{batch.records_crc32c:08x}",
     }
+
+
+def _marker(batch: RecordBatch) -> str | None:
+    if not batch.attributes & CONTROL:
+        return None
+    return "abort" if batch.attributes & ABORT else "commit"
+
+
+def _contents(batch: RecordBatch) -> str:
+    if marker := _marker(batch):
+        return f"{marker} marker"
+    return f"{batch.record_count} {'transactional ' if batch.attributes & TRANSACTIONAL else ''}records"
 
 
 def batch_line(position: int, batch: RecordBatch) -> str:
@@ -39,7 +54,7 @@ def batch_line(position: int, batch: RecordBatch) -> str:
     fields = batch_fields(position, batch)
     return (
         f"byte {position}: offsets {batch.base_offset}..{fields['last_offset']},"
-        f" {batch.record_count} records, {len(batch.records)} bytes {fields['codec']},"
+        f" {_contents(batch)}, {len(batch.records)} bytes {fields['codec']},"
         f" epoch {batch.leader_epoch},"
         f" producer {batch.producer_id}/{batch.producer_epoch} sequence {batch.base_sequence},"
         f" appended {moment(batch.append_time_ms)}"
