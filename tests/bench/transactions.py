@@ -52,7 +52,7 @@ def compare(kafka, ours, *, nodes, rounds, share):
 
 def report(mine, theirs):
     print(
-        f"{f'transactions, {SIZE} B, 1p':36}{'Streamkeep':>14}{'Kafka':>14}{'ratio':>8}   spread (ours, Kafka's)"
+        f"{f'{SIZE} B, 1 partition':36}{'Streamkeep':>14}{'Kafka':>14}{'ratio':>8}   spread (ours, Kafka's)"
     )
     for name, title in RATES.items():
         ours, other = mine.best(name), theirs.best(name)

@@ -154,7 +154,7 @@ streamctl consume flights -g delays
     type=click.Choice(("read_committed", "read_uncommitted")),
     default="read_committed",
     show_default=True,
-    help="read_committed leaves out aborted records, and the end of a partition is its first open transaction."
+    help="read_committed leaves out aborted records, and a partition ends at its first open transaction."
     " read_uncommitted prints everything.",
 )
 @cluster_options

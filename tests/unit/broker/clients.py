@@ -35,6 +35,7 @@ def make_batch(
     producer_epoch: int = 0,
     codec: Codec = Codec.NONE,
     timestamp_ms: int = NOW_MS,
+    transactional: bool = False,
 ) -> RecordBatch:
     """A batch as a producer sends it."""
     return encode_batch(
@@ -44,6 +45,7 @@ def make_batch(
         producer_id=producer_id,
         producer_epoch=producer_epoch,
         base_sequence=sequence,
+        transactional=transactional,
     )
 
 
@@ -57,7 +59,8 @@ def item(
 class Producer:
     """A produce stream whose results are collected in the order in which they come."""
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: Channel, transactional_id: str = "") -> None:
+        self.transactional_id = transactional_id
         self.stream: ClientStream[ProduceRequest, ProduceResponse] = channel.open(PRODUCE)
         self.results: list[ProduceResult] = []
         self.responses = 0
@@ -68,7 +71,11 @@ class Producer:
     async def send(self, *batches: PartitionBatch) -> int:
         """Send one request; returns its id."""
         self._next_request += 1
-        await self.stream.send(ProduceRequest(request_id=self._next_request, batches=batches))
+        await self.stream.send(
+            ProduceRequest(
+                request_id=self._next_request, batches=batches, transactional_id=self.transactional_id
+            )
+        )
         return self._next_request
 
     async def receive(self) -> bool:
