@@ -10,6 +10,8 @@ CODE   := common client coordinator broker cli tests scripts
 .PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
 .PHONY: bench-groups groups
 
+.PHONY: bench-streams streams-flights streams-soak
+
 setup: $(STAMP)
 
 # uv comes from the virtual environment itself, so that no tool has to be installed by hand.
@@ -71,6 +73,21 @@ bench-groups: setup
 # Three `consume -g` processes, one killed and one stopped for 15 s: what was printed, and what of it twice.
 groups: setup
 	$(BIN)/python -m tests.acceptance.groups
+
+# Streams beside Bytewax, Quix Streams and Faust, which it installs into .bench/ with a Kafka for them (PEERS=none:
+# without). FILE is the year's flights.csv.gz; without it the demo's January is repeated.
+bench-streams: setup
+	$(BIN)/python -m tests.bench.streams $(if $(FILE),--file "$(FILE)") $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
+
+# Flights through `streamctl streams run`, compared with pandas: in one process, then in three of which one is
+# killed and one stopped for 20 s. FILE as above.
+streams-flights: setup
+	@$(SYNC) --group flights
+	$(BIN)/python -m tests.acceptance.streams.flights $(if $(FILE),"$(FILE)")
+
+# Random topologies on real processes, which are killed as brokers are, compared with a plain loop.
+streams-soak: setup
+	$(BIN)/python -m tests.acceptance.streams.topologies $(or $(FROM),0) $(or $(SEEDS),50)
 
 # Lines through pipes: `streamctl produce` and `consume`, beside kcat on a real Kafka where there is a kcat.
 pipes: setup

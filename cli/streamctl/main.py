@@ -34,6 +34,9 @@ COMMANDS = {
         "streamctl.commands.transaction:transaction",
         "Show transactions, find those that hold readers up, and abort them.",
     ),
+    "streams": LazyCommand(
+        "streamctl.commands.streams:streams", "Run, show and reset stream processing applications."
+    ),
     "config": LazyCommand(
         "streamctl.commands.config:config", "Show what may be set of topics and servers, and what is."
     ),

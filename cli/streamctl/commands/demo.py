@@ -15,9 +15,10 @@ if TYPE_CHECKING:
 
 
 @click.command()
+@click.option("--streams", is_flag=True, help="Show stream processing instead: delays by carrier, live.")
 @local_options
 @pass_invocation
-def demo(invocation: Invocation, /) -> None:
+def demo(invocation: Invocation, /, *, streams: bool) -> None:
     """Stream a month of real flights through a cluster, kill a leader meanwhile, and check every record.
 
     Starts three coordinators and three brokers in a temporary directory, sends the 27,004 departures from New
@@ -29,6 +30,14 @@ def demo(invocation: Invocation, /) -> None:
     from streamctl.demo.run import run_demo
     from streamctl.interrupts import run
 
+    if streams:
+        from streamctl.apps.loading import require_streams
+
+        require_streams()
+        from streamctl.demo.delays import show_delays
+
+        run(show_delays(invocation))
+        return
     outcome = run(run_demo())
     show(invocation, outcome)
     if not outcome.is_complete:

@@ -72,7 +72,7 @@ async def run_demo() -> Outcome:
     """Run it. Raises what went wrong, after everything was stopped and removed."""
     departures = load_departures()
     clock = RealClock()
-    async with _temporary_cluster(clock) as supervisor, Client(supervisor.coordinators) as client:
+    async with temporary_cluster(clock) as supervisor, Client(supervisor.coordinators) as client:
         admin = Admin(client)
         await admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=BROKERS)
         total = len(departures.values)
@@ -96,7 +96,7 @@ async def run_demo() -> Outcome:
 
 
 @asynccontextmanager
-async def _temporary_cluster(clock: Clock) -> AsyncIterator[Supervisor]:
+async def temporary_cluster(clock: Clock) -> AsyncIterator[Supervisor]:
     """A cluster on free ports with its data in a temporary directory; neither outlives the context."""
     with tempfile.TemporaryDirectory(prefix="streamkeep-demo-") as directory:
         path = Path(directory)

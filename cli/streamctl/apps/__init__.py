@@ -1,0 +1,1 @@
+"""What `streamctl streams` needs to find and run applications of `streamkeep.streams`."""

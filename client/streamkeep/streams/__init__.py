@@ -1,0 +1,57 @@
+"""Stream processing as a library: transformations, joins and windows over topics.
+
+    app = App("word-count")
+    words = app.stream("lines", value=str).flat_map(str.split).key_by(str.lower)
+    words.count().to("counts")
+    app.run("localhost:7101")
+
+It needs the extra `streamkeep[streams]`. The guide is docs/streams.md.
+"""
+
+import importlib.util
+
+if importlib.util.find_spec("msgspec") is None:
+    raise ModuleNotFoundError("streamkeep.streams needs: pip install 'streamkeep[streams]'", name="msgspec")
+
+from streamkeep.streams.aggregates import Aggregate, collect, count, first, last, least, mean, most, total
+from streamkeep.streams.app import App
+from streamkeep.streams.driver import Driver
+from streamkeep.streams.dsl.stream import Stream
+from streamkeep.streams.dsl.table import Table
+from streamkeep.streams.dsl.windowed import Windows
+from streamkeep.streams.engine.stateless import Record
+from streamkeep.streams.errors import ProcessingError, StateError, TopologyError
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.process import Process
+from streamkeep.streams.view import View
+from streamkeep.streams.windows import Window, WindowSpec, hopping, session, sliding, tumbling
+
+__all__ = [
+    "Aggregate",
+    "App",
+    "Driver",
+    "Metrics",
+    "Process",
+    "ProcessingError",
+    "Record",
+    "StateError",
+    "Stream",
+    "Table",
+    "TopologyError",
+    "View",
+    "Window",
+    "WindowSpec",
+    "Windows",
+    "collect",
+    "count",
+    "first",
+    "hopping",
+    "last",
+    "least",
+    "mean",
+    "most",
+    "session",
+    "sliding",
+    "total",
+    "tumbling",
+]

@@ -1,0 +1,118 @@
+"""The aggregates that `agg` takes. All of them leave out None and NaN, as SQL and pandas do."""
+
+from __future__ import annotations
+
+import operator
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from types import GenericAlias
+from typing import Any, Generic, TypeVar
+
+V = TypeVar("V")
+V_contra = TypeVar("V_contra", contravariant=True)
+
+_time = operator.itemgetter(0)
+
+
+@dataclass(frozen=True, slots=True)
+class Aggregate(Generic[V_contra]):
+    """One column of the result of `agg`.
+
+    `summarize` makes a state from one or more inputs and their times, and `merge` makes one state from two
+    without changing either. The state is None until there is an input, and `result` must accept that.
+    """
+
+    kind: str
+    of: Callable[[V_contra], Any] | None
+    summarize: Callable[[Sequence[Any], Sequence[int]], Any]
+    merge: Callable[[Any, Any], Any]
+    result: Callable[[Any], Any]
+    state_type: Callable[[Any], Any]
+    """The type of the state, given that of the inputs."""
+    input_type: Any = None
+
+
+def count(of: Callable[[V], object] | None = None) -> Aggregate[V]:
+    """The number of records, or of those for which `of` gives a value."""
+    return Aggregate("count", of, lambda inputs, _: len(inputs), operator.add, _or_zero, lambda _: int)
+
+
+def total(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
+    """The sum, 0 if there are no values. `value` names a type that JSON does not have, such as Decimal."""
+    return Aggregate("total", of, lambda inputs, _: sum(inputs), operator.add, _or_zero, _same, value)
+
+
+def mean(of: Callable[[V], float | None] | None = None) -> Aggregate[V]:
+    """The arithmetic mean, None if there are no values."""
+    return Aggregate(
+        "mean",
+        of,
+        lambda inputs, _: (float(sum(inputs)), len(inputs)),
+        lambda one, other: (one[0] + other[0], one[1] + other[1]),
+        lambda state: state and state[0] / state[1],
+        lambda _: tuple[float, int],
+    )
+
+
+def least(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
+    """The minimum. `value` names the type if it is not plain JSON."""
+    return Aggregate("least", of, lambda inputs, _: min(inputs), min, _same, _same, value)
+
+
+def most(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
+    """The maximum. `value` names the type if it is not plain JSON."""
+    return Aggregate("most", of, lambda inputs, _: max(inputs), max, _same, _same, value)
+
+
+def first(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
+    """The value with the earliest timestamp. Of equal timestamps, the one that arrived first."""
+    return Aggregate(
+        "first",
+        of,
+        lambda inputs, times: min(zip(times, inputs, strict=True), key=_time),
+        lambda one, other: min(one, other, key=_time),
+        lambda state: state and state[1],
+        timed_type,
+        value,
+    )
+
+
+def last(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
+    """The value with the latest timestamp. Of equal timestamps, the one that arrived last."""
+    return Aggregate(
+        "last",
+        of,
+        lambda inputs, times: max(zip(reversed(times), reversed(inputs), strict=True), key=_time),
+        lambda one, other: max(other, one, key=_time),
+        lambda state: state and state[1],
+        timed_type,
+        value,
+    )
+
+
+def collect(limit: int, of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
+    """A list of the earliest `limit` values, in the order of their timestamps."""
+    if not isinstance(limit, int) or limit < 1:
+        raise ValueError(f"the first argument of collect is a limit of at least 1, not {limit!r}")
+    return Aggregate(
+        "collect",
+        of,
+        lambda inputs, times: sorted(zip(times, inputs, strict=True), key=_time)[:limit],
+        lambda one, other: sorted(one + other, key=_time)[:limit],
+        lambda state: [each for _, each in state or ()],
+        lambda kind: GenericAlias(list, timed_type(kind)),
+        value,
+    )
+
+
+def timed_type(kind: Any) -> Any:
+    """The type of a pair of a time and a value."""
+    return GenericAlias(tuple, (int, kind))
+
+
+def _same(state: Any) -> Any:
+    return state
+
+
+def _or_zero(state: Any) -> Any:
+    return 0 if state is None else state

@@ -1,0 +1,201 @@
+"""An application: its name, its options, and the topics at which its steps begin."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from pathlib import Path
+from threading import Event
+from typing import Any, Literal, TypeVar, overload
+
+from streamkeep.streams.codecs import Format, key_codec, source_codec
+from streamkeep.streams.driver import Driver
+from streamkeep.streams.dsl.stream import Stream
+from streamkeep.streams.dsl.table import Table, stored_in
+from streamkeep.streams.engine.inputs import Source
+from streamkeep.streams.engine.joins import Fetch
+from streamkeep.streams.engine.step import Role, Step
+from streamkeep.streams.engine.tables import SourceTable
+from streamkeep.streams.memory_run import MemoryRun
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.options import Guarantee, Options, StoreKind
+from streamkeep.streams.runtime.run import Run
+from streamkeep.streams.times import END_OF_TIME, Duration, Instant, duration_ms, instant_ms
+from streamkeep.streams.topology.describe import as_mermaid, as_text
+from streamkeep.streams.topology.graph import Graph
+from streamkeep.streams.topology.layout import Layout
+from streamkeep.streams.topology.planner import plan
+from streamkeep_common.topics import check_topic_name
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class App:
+    """A stream processing application. All processes that run it under one `name` share its work. The name
+    is also that of its consumer group, and the prefix of its internal topics.
+
+    guarantee        "exactly_once" (default) writes results, state and offsets in one transaction.
+                     "at_least_once" writes results at once, ahead of the commit; a failure may repeat them.
+    errors           what happens to a record that does not decode or for which a function raises: "stop"
+                     (default), "skip", or the name of a dead-letter topic.
+    store            "memory" (default), or "sqlite" or "rocksdb" for state that is larger than memory.
+    state_dir        where those two keep their files.
+    commit_interval  the least time between two commits.
+    idle_after       a partition that is read to its end and silent for so long stops holding time back, and
+                     if all are, time goes on with the clock. None: only records move time.
+    max_clock_skew   a record whose time is further ahead of the clock is processed but does not move time.
+    session_timeout  after so long without a sign of life a process loses its tasks. Default: the brokers'.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        guarantee: Guarantee = "exactly_once",
+        errors: str = "stop",
+        store: StoreKind = "memory",
+        state_dir: str | Path = ".streamkeep-state",
+        commit_interval: Duration = "100ms",
+        idle_after: Duration | None = "5s",
+        max_clock_skew: Duration = "1m",
+        session_timeout: Duration | None = None,
+    ) -> None:
+        self.name = name
+        self._options = Options(
+            name=name,
+            guarantee=guarantee,
+            errors=errors,
+            store=store,
+            state_dir=Path(state_dir),
+            commit_interval_ms=duration_ms(commit_interval, "commit_interval"),
+            idle_after_ms=None if idle_after is None else duration_ms(idle_after, "idle_after", minimum=100),
+            max_clock_skew_ms=duration_ms(max_clock_skew, "max_clock_skew"),
+            session_timeout_ms=None
+            if session_timeout is None
+            else duration_ms(session_timeout, "session_timeout", minimum=1_000),
+        )
+        self._graph = Graph(name)
+        self._sources: dict[str, Step] = {}
+        self._metrics = Metrics()
+        self._stopping = Event()
+
+    @overload
+    def stream(self, topic: str) -> Stream[bytes, bytes]: ...
+    @overload
+    def stream(self, topic: str, *, key: Format[K]) -> Stream[K, bytes]: ...
+    @overload
+    def stream(
+        self, topic: str, *, value: Format[V], time: Callable[[V], Instant] | None = None
+    ) -> Stream[bytes, V]: ...
+    @overload
+    def stream(
+        self, topic: str, *, key: Format[K], value: Format[V], time: Callable[[V], Instant] | None = None
+    ) -> Stream[K, V]: ...
+    def stream(
+        self,
+        topic: str,
+        *,
+        key: Any = bytes,
+        value: Any = bytes,
+        time: Callable[[Any], Instant] | None = None,
+    ) -> Stream[Any, Any]:
+        """The records of a topic. `key` and `value` are `bytes`, `str`, a `Serializer`, or a type to decode
+        JSON into. Tombstones are skipped unless the type includes None. `time` gives a value's event time
+        in place of the record's timestamp, as milliseconds, a datetime or ISO 8601 text."""
+        return Stream(self._graph, self._graph.add(self._source(topic, key, value, time)))
+
+    def table(
+        self,
+        topic: str,
+        *,
+        key: Format[K],
+        value: Format[V],
+        time: Callable[[V], Instant] | None = None,
+        everywhere: bool = False,
+    ) -> Table[K, V]:
+        """The latest value of each key of a topic. With `everywhere`, each process loads the whole table
+        into memory before it starts and follows it from then on, without regard to event time."""
+        source = replace(self._source(topic, key, value, time), is_table=True)
+        if everywhere:
+            if time is not None:
+                raise ValueError("a table with everywhere=True has no event time")
+            self._graph.global_topics[topic] = None
+            return Table(self._graph, source, stored_in(topic, source.value.decode), everywhere=True)
+        inputs = (self._graph.add(source),)
+        step = self._graph.stateful(
+            Role.TABLE, "table", inputs, SourceTable, None, name="", value=source.value
+        )
+        return Table(self._graph, step, stored_in(step.topic, source.value.decode))
+
+    def run(
+        self, bootstrap: str | Sequence[str] = "localhost:7101", *, until: Literal["end"] | None = None
+    ) -> Metrics:
+        """Process in this thread until `stop`, Ctrl-C or SIGTERM, then commit and return the metrics.
+
+        With `until="end"` it reads what the inputs hold now, closes all windows, and returns. Raises
+        TopologyError, ProcessingError, StateError, or the SDK's errors. Once it has started, it waits for a
+        cluster that is unavailable.
+        """
+        if until not in (None, "end"):
+            raise ValueError(f"until is 'end' or None, not {until!r}")
+        run = Run(plan(self._graph), self._options, bootstrap, self._stopping)
+        with self._running(run.fetch):
+            self._metrics = run.metrics
+            try:
+                run.run(to_end=until == "end")
+            finally:
+                self._stopping.clear()
+        return self.metrics()
+
+    def stop(self) -> None:
+        """Have `run` commit and return. Any thread may call it, also just before `run` has begun."""
+        self._stopping.set()
+
+    def metrics(self) -> Metrics:
+        """A copy of the figures of the current or the last run. Any thread may call it."""
+        return replace(self._metrics)
+
+    @contextmanager
+    def test(
+        self, *, partitions: int | Mapping[str, int] = 1, now: Instant | None = None
+    ) -> Iterator[Driver]:
+        """Run the application in memory, from empty state. `partitions` is the count for all source topics,
+        or for each by name. `now` sets a clock for `max_clock_skew`; without it no time is in the future."""
+        counts = {
+            topic: partitions if isinstance(partitions, int) else partitions.get(topic, 1)
+            for topic in self._sources
+        }
+        if min(counts.values(), default=1) < 1:
+            raise ValueError("a topic has at least 1 partition")
+        layout = Layout(plan(self._graph), counts)
+        run = MemoryRun(layout, self._options, END_OF_TIME if now is None else instant_ms(now))
+        with closing(run), self._running(run.fetch):
+            yield Driver(run, self._sources)
+
+    def describe(self, style: Literal["text", "mermaid"] = "text") -> str:
+        """The topics, steps and stores as a tree or as a Mermaid flowchart. It needs no cluster."""
+        if style not in ("text", "mermaid"):
+            raise ValueError(f"style is 'text' or 'mermaid', not {style!r}")
+        return (as_text if style == "text" else as_mermaid)(plan(self._graph), {})
+
+    def _source(self, topic: str, key: Any, value: Any, time: object) -> Step:
+        check_topic_name(topic)
+        if topic == self._options.dead_letter_topic:
+            raise ValueError(f"an application cannot read its own dead-letter topic '{topic}'")
+        step = Step(Role.SOURCE, "read", topic, (), key_codec(key), source_codec(value), Source, time, topic)
+        self._sources[topic] = step
+        return step
+
+    @contextmanager
+    def _running(self, fetch: Fetch) -> Iterator[None]:
+        if self._graph.fetch is not None:
+            raise RuntimeError(
+                f"application '{self.name}' is already running or being tested in this process"
+            )
+        self._graph.fetch = fetch
+        try:
+            yield
+        finally:
+            self._graph.fetch = None

@@ -1,0 +1,128 @@
+"""The test driver: an application without broker, thread or clock."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import repeat
+from typing import Any
+
+import msgspec
+
+from streamkeep.streams.codecs import UNTYPED, Codec, codec_of, skipping_none
+from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.stateless import Record
+from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.watermarks import Mark
+from streamkeep.streams.memory_run import MemoryRun
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.times import Duration, Instant, duration_ms, instant_ms
+
+
+class Driver:
+    """What `with app.test() as test` gives. Each call returns when all its effects are committed.
+
+    It runs the same tasks as `App.run` and encodes state and repartitioned values as they do, so that a
+    missing `value=` shows in the first test.
+    """
+
+    def __init__(self, run: MemoryRun, sources: Mapping[str, Step]) -> None:
+        self._run = run
+        self._sources = sources
+        self._time = 0
+
+    @property
+    def metrics(self) -> Metrics:
+        """What was counted so far."""
+        return self._run.environment.metrics
+
+    def send(
+        self,
+        topic: str,
+        value: object,
+        *,
+        key: object = None,
+        at: Instant | None = None,
+        headers: Mapping[str, bytes] | None = None,
+        partition: int | None = None,
+    ) -> None:
+        """Append one record to a topic that the application reads. Bytes go as they are, and a value of None
+        is a tombstone. `at` is the timestamp, by default the latest so far, which is 0 at first."""
+        source = self._sources.get(topic)
+        if source is None:
+            raise ValueError(f"the application reads {', '.join(self._sources)}, not '{topic}'")
+        if partition is not None and not 0 <= partition < self._run.layout.topic_partitions[topic]:
+            raise ValueError(f"topic '{topic}' has no partition {partition}: see app.test(partitions=)")
+        time = self._time if at is None else instant_ms(at)
+        self._time = max(self._time, time)
+        pairs = [list(headers.items())] if headers else None
+        self._run.write(
+            Write(
+                topic, [_encoded(source.key, key)], [_encoded(source.value, value)], [time], pairs, partition
+            )
+        )
+        self._run.settle()
+
+    def advance(self, by: Duration) -> None:
+        """Move all inputs to the latest event time plus `by`, which closes windows and fires timers.
+        Until then an input that has had no record holds time back."""
+        by_ms = duration_ms(by, "by")
+        sources = [each for task in self._run.tasks.values() for each in task.sources]
+        self._time = max(self._time, *(each.time for each in sources)) + by_ms
+        self._run.now_ms += by_ms
+        for step in self._run.layout.in_flow_order():
+            for source in (each for each in sources if each.step is step):
+                source.time = max(source.time, self._time)
+                source.emit_mark(Mark(source.time))
+                self._run.settle()
+
+    def end(self) -> None:
+        """End the input as `run(until="end")` does: all windows close and all pending timers fire."""
+        self._run.finish()
+
+    def restart(self) -> None:
+        """Start all tasks again from their committed state."""
+        for spec in self._run.layout.tasks:
+            self._run.start(spec)
+
+    def read(self, topic: str, *, key: Any = None, value: Any = None) -> list[tuple[Any, Any]]:
+        """The keys and values of all records of a topic so far, decoded as `key` and `value` say. By default
+        a key is text and a value is JSON, or else text, or else bytes."""
+        return [(record.key, record.value) for record in self.records(topic, key=key, value=value)]
+
+    def records(self, topic: str, *, key: Any = None, value: Any = None) -> list[Record[Any, Any]]:
+        """Like `read`, with timestamps and headers."""
+        if topic not in (*self._run.layout.topic_partitions, self._run.environment.options.dead_letter_topic):
+            raise ValueError(f"the application neither reads nor writes a topic '{topic}'")
+        decode_key = skipping_none(_text_or_bytes if key is None else codec_of(key).decode)
+        decode_value = skipping_none(_json_or_text if value is None else codec_of(value).decode)
+        records: list[Record[Any, Any]] = []
+        for write in self._run.topics[topic]:
+            keys, values = map(decode_key, write.keys or repeat(None)), map(decode_value, write.values)
+            records += map(
+                Record,
+                keys,
+                values,
+                write.times or repeat(self._time),
+                map(tuple, write.headers or repeat(())),
+            )
+        return records
+
+
+def _encoded(codec: Codec, value: object) -> bytes | None:
+    if value is None or isinstance(value, bytes):
+        return value
+    return (UNTYPED if codec.name == "bytes" else codec).encode(value)
+
+
+def _text_or_bytes(data: bytes) -> str | bytes:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data
+
+
+def _json_or_text(data: bytes) -> Any:
+    try:
+        return msgspec.json.decode(data)
+    except (UnicodeDecodeError, msgspec.DecodeError):
+        return _text_or_bytes(data)

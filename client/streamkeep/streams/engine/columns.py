@@ -1,0 +1,109 @@
+"""A batch of records as columns, which is what operators pass to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from msgspec import Struct
+
+from streamkeep.topic_partition import TopicPartition
+
+Headers = Sequence[tuple[str, bytes | None]]
+
+
+class Origin(NamedTuple):
+    """The records of a batch as they were in their topic, for error messages and dead letters."""
+
+    topic_partition: TopicPartition
+    offsets: Sequence[int]
+    keys: Sequence[bytes | None]
+    values: Sequence[bytes | None]
+
+
+class Columns(Struct):
+    """A record is the same index in each column. Operators share columns and never change them."""
+
+    keys: Sequence[Any]
+    values: Sequence[Any]
+    times: Sequence[int]
+    watermarks: Sequence[int] | None = None
+    """The time of each record's source partition when the record was read. Lateness is judged by it, and so
+    depends on the order of that partition alone. None if it equals `times`."""
+    headers: Sequence[Headers] | None = None
+    origin: Origin | None = None
+    rows: Sequence[int] | None = None
+    """The index of each record in `origin`. None if it is the record's own index."""
+
+    def __len__(self) -> int:
+        return len(self.times)
+
+    def with_keys(self, keys: Sequence[Any]) -> Columns:
+        return Columns(keys, self.values, self.times, self.watermarks, self.headers, self.origin, self.rows)
+
+    def with_values(self, values: Sequence[Any]) -> Columns:
+        return Columns(self.keys, values, self.times, self.watermarks, self.headers, self.origin, self.rows)
+
+    def row(self, index: int) -> int:
+        """The index in `origin` of one record."""
+        return index if self.rows is None else self.rows[index]
+
+    def take(self, indexes: Sequence[int]) -> Columns:
+        """The records at these indexes, which may repeat."""
+        pick = picker(indexes)
+        return Columns(
+            pick(self.keys),
+            pick(self.values),
+            pick(self.times),
+            None if self.watermarks is None else pick(self.watermarks),
+            None if self.headers is None else pick(self.headers),
+            self.origin,
+            indexes if self.rows is None else pick(self.rows),
+        )
+
+
+def picker(indexes: Sequence[int]) -> Callable[[Sequence[Any]], Sequence[Any]]:
+    """A function that takes these indexes from a column."""
+    if len(indexes) > 1:
+        return itemgetter(*indexes)
+    return lambda column: [column[indexes[0]]] if indexes else []
+
+
+def columns_of(rows: Sequence[tuple[Any, ...]]) -> Columns:
+    """From tuples of key, value, time, and optionally watermark and headers."""
+    columns: list[Any] = list(zip(*rows, strict=True)) or [(), (), ()]
+    return Columns(*columns)
+
+
+def group_indexes(labels: Iterable[Any]) -> dict[Any, list[int]]:
+    """The indexes at which each label occurs, in order."""
+    groups: dict[Any, list[int]] = {}
+    for index, label in enumerate(labels):
+        if label in groups:
+            groups[label].append(index)
+        else:
+            groups[label] = [index]
+    return groups
+
+
+def map_column(
+    function: Callable[..., Any], *columns: Sequence[Any]
+) -> tuple[list[Any], dict[int, Exception]]:
+    """The results, with None where the function raised, and the errors by index.
+
+    The loop runs in C. When the function raises, `extend` keeps what it has and the same iterator goes on
+    behind the bad record, so no record is handled twice.
+    """
+    results: list[Any] = []
+    errors: dict[int, Exception] = {}
+    remaining = map(function, *columns)
+    while len(results) < len(columns[0]):
+        try:
+            results.extend(remaining)
+            if len(results) < len(columns[0]):
+                raise RuntimeError("the function raised StopIteration")
+        except Exception as error:
+            errors[len(results)] = error
+            results.append(None)
+    return results, errors

@@ -1,0 +1,92 @@
+"""What the operators of one task share: its stores, the records it is to write, and the error policy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from streamkeep.streams.codecs import encode_by_type
+from streamkeep.streams.engine.columns import Columns, Headers
+from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.store import Backend
+from streamkeep.streams.errors import ProcessingError, StateError
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.options import Options
+
+_MAX_MESSAGE = 1_000
+
+
+class Write(NamedTuple):
+    """Encoded records for one topic. Without `times` they get the current time."""
+
+    topic: str
+    keys: Sequence[bytes | None] | None
+    values: Sequence[bytes | None]
+    times: Sequence[int] | None = None
+    headers: Sequence[Headers] | None = None
+    partition: int | None = None
+
+
+@dataclass(slots=True)
+class Environment:
+    """What all tasks of a process share."""
+
+    options: Options
+    partitions: Mapping[Step, int]
+    """How many tasks run each step."""
+    topic_partitions: Mapping[str, int]
+    global_tables: Mapping[str, Backend]
+    now_ms: Callable[[], int]
+    map_async: Callable[[Callable[[Any], Any], Sequence[Any], int], tuple[list[Any], dict[int, Exception]]]
+    """Like `map_column`, for a coroutine function and a limit on concurrent calls."""
+    on_skipped: Callable[[str], None]
+    metrics: Metrics
+
+
+@dataclass(slots=True)
+class Context:
+    """`results` go to the user's topics and `internal` to repartition topics. `backends` are by changelog."""
+
+    environment: Environment
+    partition: int
+    backends: Mapping[str, Backend]
+    results: list[Write] = field(default_factory=list)
+    internal: list[Write] = field(default_factory=list)
+
+    def write(self, write: Write) -> None:
+        self.results.append(write)
+        self.environment.metrics.written += len(write.values)
+
+    def fail(self, step: str, batch: Columns, index: int, error: Exception) -> None:
+        """Apply the error policy to one record. It returns if the task is to go on without the record."""
+        if isinstance(error, StateError):
+            raise StateError(f"in step '{step}', {error.message}", advice=error.advice) from error
+        facts = {"step": step, "type": type(error).__name__, "message": str(error)[:_MAX_MESSAGE]}
+        if batch.origin is None:
+            key, value = _printed(batch.keys[index]), _printed(batch.values[index])
+            place = f"a record with key {batch.keys[index]!r}"
+        else:
+            (topic, partition), offsets, keys, values = batch.origin
+            row = batch.row(index)
+            key, value = keys[row], values[row]
+            facts |= {"topic": topic, "partition": str(partition), "offset": str(offsets[row])}
+            place = f"{topic}-{partition} at offset {offsets[row]}"
+        story = f"step '{step}' failed on {place}: {facts['type']}: {facts['message']}"
+        options = self.environment.options
+        if options.errors == "stop":
+            raise ProcessingError(story) from error
+        self.environment.metrics.failed += 1
+        self.environment.on_skipped(story)
+        if options.dead_letter_topic is not None:
+            own = batch.headers[index] if batch.headers else ()
+            added = [(f"error.{name}", text.encode(errors="replace")) for name, text in facts.items()]
+            self.write(Write(options.dead_letter_topic, [key], [value], headers=[[*own, *added]]))
+
+
+def _printed(value: Any) -> bytes | None:
+    """A dead letter is written also for a value whose very failure is that it cannot be encoded."""
+    try:
+        return None if value is None else encode_by_type(value)
+    except (TypeError, ValueError):
+        return repr(value).encode(errors="replace")

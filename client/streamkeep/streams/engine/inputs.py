@@ -1,0 +1,228 @@
+"""The operators at which a task's partitions come in: source topics and repartition topics."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+from typing import Any
+
+import msgspec
+
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.streams.codecs import skipping_none
+from streamkeep.streams.engine.columns import Columns, Origin, map_column
+from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.messages import (
+    Message,
+    PartialChunk,
+    RecordChunk,
+    SenderMark,
+    decode_message,
+    decode_rows,
+)
+from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.tables import AggregateTable
+from streamkeep.streams.engine.watermarks import Frontier, Mark
+from streamkeep.streams.engine.windowing import FixedWindows
+from streamkeep.streams.errors import StateError, TopologyError
+from streamkeep.streams.times import NO_TIME, instant_ms
+from streamkeep.topic_partition import TopicPartition
+
+
+class Input(Operator, ABC):
+    """One partition with a queue of fetched records."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context)
+        self.topic_partition = TopicPartition(step.topic, context.partition)
+        self.queue: deque[Any] = deque()
+        self.fetched = 0
+        """The offset behind the queue."""
+        self.has_more = True
+        """The partition may have records behind the queue."""
+
+    @property
+    @abstractmethod
+    def position(self) -> int:
+        """The offset of the first record that was not processed."""
+
+    @abstractmethod
+    def add(self, batch: ConsumedBatch) -> None:
+        """Queue a batch."""
+
+    @abstractmethod
+    def span(self) -> tuple[int, int]:
+        """The first and the last watermark of the head of the queue."""
+
+    @abstractmethod
+    def process(self, latest: int, /) -> None:
+        """Process the head of the queue, up to the watermark `latest` if it can be cut."""
+
+
+class Source(Input):
+    """A partition of a user's topic. `step.config` is the function that gives a value's time, or None.
+
+    Its time is the greatest event time so far. It moves with every record, so that nothing depends on how
+    the records were batched.
+    """
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context)
+        self.time = NO_TIME
+        self.silent_ms = 0
+        self._head: Columns | None = None
+        """The first batch of the queue, decoded. Its records before `_done` are processed."""
+        self._done = 0
+        self._dropped: dict[int, Exception | None] = {}
+        """The records of the head that cannot be decoded, and the tombstones that a stream skips."""
+
+    @property
+    def position(self) -> int:
+        return int(self.queue[0].offsets[self._done]) if self.queue else self.fetched
+
+    def add(self, batch: ConsumedBatch) -> None:
+        self.queue.append(batch)
+
+    def span(self) -> tuple[int, int]:
+        head = self._decoded()
+        watermarks = head.watermarks or head.times
+        return watermarks[self._done], watermarks[-1]
+
+    def process(self, latest: int) -> None:
+        head = self._decoded()
+        watermarks = head.watermarks or head.times
+        indexes: Sequence[int] = range(self._done, bisect_right(watermarks, latest, self._done + 1))
+        self.context.environment.metrics.read += len(indexes)
+        self.time, self.silent_ms, self._done = watermarks[indexes[-1]], 0, indexes[-1] + 1
+        if self._dropped:
+            for index in indexes:
+                if (error := self._dropped.get(index)) is not None:
+                    self.fail(head, index, error)
+            indexes = [index for index in indexes if index not in self._dropped]
+        if self._done == len(head):
+            self.queue.popleft()
+            self._head, self._done = None, 0
+        self.emit(head if len(indexes) == len(head) else head.take(indexes))
+        self.emit_mark(Mark(self.time))
+
+    def note_silence(self, elapsed_ms: int) -> None:
+        """The partition is read to its end. Once it is idle, its time goes on with the clock."""
+        self.silent_ms += elapsed_ms
+        idle_after_ms = self.context.environment.options.idle_after_ms
+        if idle_after_ms is None or self.silent_ms < idle_after_ms:
+            self.emit_mark(Mark(self.time))
+        else:
+            self.emit_mark(Mark(self.time + self.silent_ms - idle_after_ms, idle=True))
+
+    def _decoded(self) -> Columns:
+        if self._head is None:
+            self._head = self._decode(self.queue[0])
+        return self._head
+
+    def _decode(self, batch: ConsumedBatch) -> Columns:
+        """Errors are reported when their records are processed, and so in the commit that covers them."""
+        self._dropped = {}
+        origin = Origin(self.topic_partition, batch.offsets, batch.keys or [None] * len(batch), batch.values)
+        keys = origin.keys if batch.keys is None else self._convert(self.step.key.decode, origin.keys)
+        values = self._convert(self.step.value.decode, batch.values)
+        if not (self.step.is_table or self.step.value.allows_none or all(batch.values)):
+            self._dropped |= {index: None for index, data in enumerate(batch.values) if data is None}
+        times = list(batch.timestamps_ms)
+        if self.step.config is not None:
+            own, errors = map_column(skipping_none(lambda value: instant_ms(self.step.config(value))), values)
+            self._dropped |= errors
+            times = _fill_gaps(own, max(0, self.time))
+        headers = [batch.headers.get(index, ()) for index in range(len(batch))] if batch.headers else None
+        return Columns(keys, values, times, self._watermarks(times), headers, origin)
+
+    def _convert(self, function: Callable[[Any], Any], column: Sequence[Any]) -> Sequence[Any]:
+        if function is bytes:
+            return column
+        results, errors = map_column(function if all(column) else skipping_none(function), column)
+        self._dropped |= errors
+        return results
+
+    def _watermarks(self, times: list[int]) -> list[int] | None:
+        """A time in the future does not count: one wrong clock would make all other records late."""
+        environment = self.context.environment
+        limit = environment.now_ms() + environment.options.max_clock_skew_ms
+        ordered = sorted(times)
+        if ordered[-1] > limit:
+            environment.metrics.future += len(times) - bisect_right(ordered, limit)
+            times = [NO_TIME if time > limit else time for time in times]
+        elif times[0] >= self.time and times == ordered:
+            return None
+        return list(accumulate(times, max, initial=self.time))[1:]
+
+
+def _fill_gaps(times: Sequence[int | None], newest: int) -> list[int]:
+    """A record without a value has no time of its own, and takes the time of its partition."""
+    filled = []
+    for time in times:
+        if time is not None and time > newest:
+            newest = time
+        filled.append(newest if time is None else time)
+    return filled
+
+
+class Receiver(Input):
+    """A partition of a repartition topic. Its time is the least of its senders' marks.
+
+    Marks are not committed. Senders repeat them, and a new reader waits until it has heard from each.
+    """
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context)
+        self._senders = range(context.environment.partitions[step.inputs[0]])
+        self._states = step.config.states_codec()
+        self.frontier = Frontier(self._senders)
+
+    @property
+    def position(self) -> int:
+        return int(self.queue[0][0]) if self.queue else self.fetched
+
+    def add(self, batch: ConsumedBatch) -> None:
+        for offset, data in zip(batch.offsets, batch.values, strict=True):
+            message = self._read(decode_message, data or b"", offset)
+            self.queue.append((offset, message, _latest(message)))
+
+    def span(self) -> tuple[int, int]:
+        latest = self.queue[0][2]
+        return latest, latest
+
+    def process(self, _latest: int) -> None:
+        offset, message, _ = self.queue.popleft()
+        match message:
+            case RecordChunk(rows):
+                self.emit(decode_rows(self, rows, (self.topic_partition, offset)))
+            case PartialChunk(starts, keys, records, times, data):
+                ((reader, _),) = self.outputs
+                assert isinstance(reader, AggregateTable | FixedWindows), "only these are sent partials"
+                states = self._read(self._states.decode, data, offset)
+                reader.receive_partials(zip(starts, keys, records, times, states, strict=True))
+            case SenderMark(sender, time, idle):
+                if sender not in self._senders:
+                    raise TopologyError(
+                        f"the input of step '{self.step.name}' has got more partitions",
+                        advice="Start all processes of the application again.",
+                    )
+                self.receive_mark(Mark(time, idle), sender)
+
+    def _read(self, decode: Callable[[bytes], Any], data: bytes, offset: int) -> Any:
+        try:
+            return decode(data)
+        except msgspec.DecodeError as error:
+            raise StateError(
+                f"{self.topic_partition} at offset {offset} cannot be read: {error}",
+                advice="Only the application may write this topic. `streamctl streams reset` starts it anew.",
+            ) from error
+
+
+def _latest(message: Message) -> int:
+    if isinstance(message, RecordChunk):
+        return max(row[3] for row in message.rows)
+    return message.time if isinstance(message, SenderMark) else max(message.times)

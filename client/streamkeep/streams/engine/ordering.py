@@ -1,0 +1,68 @@
+"""Holds records back until event time reaches them, and releases them in the order of their watermarks."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from operator import itemgetter
+
+from streamkeep.streams.codecs import msgpack_codec
+from streamkeep.streams.engine.columns import Columns
+from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.messages import (
+    RecordChunk,
+    Row,
+    decode_rows,
+    encode_chunks,
+    encode_rows,
+)
+from streamkeep.streams.engine.operator import StatefulOperator
+from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.timers import Timers
+from streamkeep.streams.times import END_OF_TIME
+
+_watermark = itemgetter(3)
+
+
+class InOrder(StatefulOperator):
+    """Stores sorted chunks of records under serial numbers.
+
+    A second input, if there is one, is the table that the records are about to be joined with. Only its time
+    matters, and it must have passed a record, since the table may get more updates of the same millisecond.
+    """
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context, msgpack_codec(RecordChunk))
+        self._due = Timers()
+        self._serial = 0
+
+    def resume(self) -> None:
+        for key, chunk in self.store.committed_items():
+            self._due.set(key, _watermark(chunk.rows[0]))
+            self._serial = max(self._serial, int.from_bytes(key))
+
+    def receive(self, batch: Columns, side: int) -> None:
+        if side == 0 and (rows := sorted(encode_rows(self, batch), key=_watermark)):
+            for part, _ in encode_chunks(rows, RecordChunk):
+                self._serial += 1
+                self._put(self._serial.to_bytes(8), part)
+
+    def on_time(self, time: int) -> None:
+        latest = time - 1 if len(self.step.inputs) > 1 else time
+        released: list[Row] = []
+        for key in sorted(key for _, key in self._due.pop_due(latest)):
+            rows = self.store.get(key).rows
+            cut = bisect_right(rows, latest, key=_watermark)
+            released += rows[:cut]
+            self._put(key, rows[cut:])
+        if released:
+            self.emit(decode_rows(self, sorted(released, key=_watermark)))
+
+    def holds_results(self) -> bool:
+        return bool(self._due)
+
+    def finish(self) -> None:
+        self.on_time(END_OF_TIME)
+
+    def _put(self, key: bytes, rows: list[Row]) -> None:
+        self.store.put(key, RecordChunk(rows) if rows else None)
+        self._due.set(key, _watermark(rows[0]) if rows else None)

@@ -1,0 +1,114 @@
+"""The operators that write a repartition topic, in which equal keys share a partition."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from types import GenericAlias
+from typing import Any
+
+from streamkeep.streams.codecs import Codec, json_codec
+from streamkeep.streams.engine.columns import Columns, group_indexes
+from streamkeep.streams.engine.context import Context, Write
+from streamkeep.streams.engine.messages import (
+    Message,
+    PartialChunk,
+    RecordChunk,
+    SenderMark,
+    encode_chunks,
+    encode_message,
+    encode_rows,
+)
+from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.reducers import Aggregation
+from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.watermarks import Mark
+from streamkeep.streams.engine.windowing import assign_windows, once_per_record
+from streamkeep_common.partitioning import KeyHashes
+
+_HASHES = KeyHashes()
+
+
+@dataclass(frozen=True, slots=True)
+class Repartition:
+    """The configuration of both ends of a repartition topic."""
+
+    sends_marks: bool
+    """Some step behind the topic depends on event time."""
+    aggregation: Aggregation | None
+    """That of the step which reads the topic, if it aggregates."""
+
+    def states_codec(self) -> Codec:
+        state_type = Any if self.aggregation is None else self.aggregation.reducer.state_type
+        return json_codec(GenericAlias(list, state_type))
+
+
+class Sender(Operator):
+    """At each commit it writes the records since the last one, and then its mark to every partition."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context)
+        self._partitions = context.environment.topic_partitions[step.topic]
+        self._rows: list[list[Any]] = [[] for _ in range(self._partitions)]
+        self._mark: Mark | None = None
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        for row in encode_rows(self, batch):
+            self._rows[_HASHES[row[0]] % self._partitions].append(row)
+
+    def emit_mark(self, mark: Mark) -> None:
+        if self.step.config.sends_marks:
+            # Readers must learn that this sender was active, even if it is idle again by the commit.
+            self._mark = Mark(mark.time, mark.idle and (self._mark is None or self._mark.idle))
+
+    def flush(self) -> None:
+        marks = [encode_message(SenderMark(self.context.partition, *self._mark))] if self._mark else []
+        for partition, rows in enumerate(self._rows):
+            chunks = [data for _, data in encode_chunks(rows, self._chunk)] if rows else []
+            if chunks or marks:
+                self.context.internal.append(
+                    Write(self.step.topic, None, chunks + marks, partition=partition)
+                )
+            rows.clear()
+        self._mark = None
+
+    def _chunk(self, rows: list[Any]) -> Message:
+        return RecordChunk(rows)
+
+
+class CombiningSender(Sender):
+    """Aggregates what one commit covers, and sends one partial result for each key and window."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context)
+        self._aggregation: Aggregation = step.config.aggregation
+        self._states = step.config.states_codec()
+        self._partials: dict[tuple[int, bytes], tuple[int, int, Any]] = {}
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, keys = self.encode_keys(batch)
+        window = self._aggregation.window
+        if window is None:
+            groups = {(0, key): indexes for key, indexes in group_indexes(keys).items()}
+        else:
+            groups, late = assign_windows(window, keys, batch.times, self.watermarks(batch))
+            self.context.environment.metrics.late += len(late)
+        add, fail, time_at = (
+            self._aggregation.reducer.add,
+            once_per_record(self.fail),
+            batch.times.__getitem__,
+        )
+        for group, indexes in groups.items():
+            records, newest, state = self._partials.get(group, (0, 0, None))
+            state = add(state, batch, indexes, fail)
+            self._partials[group] = records + len(indexes), max(newest, *map(time_at, indexes)), state
+
+    def flush(self) -> None:
+        for group, partial in self._partials.items():
+            if partial[2] is not None:
+                self._rows[_HASHES[group[1]] % self._partitions].append(group + partial)
+        self._partials.clear()
+        super().flush()
+
+    def _chunk(self, rows: list[Any]) -> Message:
+        starts, keys, records, times, states = zip(*rows, strict=True)
+        return PartialChunk(starts, keys, records, times, self._states.keep(list(states)))

@@ -1,0 +1,88 @@
+"""Session windows.
+
+Whether a record still joins a session depends on the records before it, so the planner gives this operator
+its input in the order of the watermarks.
+"""
+
+from __future__ import annotations
+
+from copy import deepcopy
+from functools import reduce
+from operator import itemgetter
+from types import GenericAlias
+from typing import Any
+
+from streamkeep.streams.engine.columns import Columns
+from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.step import Step
+from streamkeep.streams.engine.timers import Timers
+from streamkeep.streams.engine.windowing import Result, WindowOperator
+
+Session = tuple[int, int, Any]
+"""Start, end and state."""
+
+
+class SessionWindows(WindowOperator):
+    """Stores the open sessions of a key as one list, oldest first."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        session_type = GenericAlias(tuple, (int, int, step.config.reducer.state_type))
+        super().__init__(step, context, GenericAlias(list, session_type))
+        self._first_ends = Timers()
+
+    def resume(self) -> None:
+        for key, sessions in self.store.committed_items():
+            self._index(key, sessions)
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, keys = self.encode_keys(batch)
+        gap_ms = self.window.size_ms
+        closed, updates, late = [], [], []
+        for index, watermark in enumerate(self.watermarks(batch)):
+            closed += self._close(watermark)
+            if batch.times[index] + gap_ms + self.window.grace_ms <= watermark:
+                late.append(index)
+            elif (session := self._add(keys[index], batch, index)) and self.window.emits_updates:
+                updates.append((keys[index], *deepcopy(session), session[1] - gap_ms))
+        self.emit_results(closed, final=True)
+        self.emit_results(updates, final=False)
+        self.emit_late(batch, late)
+
+    def on_time(self, time: int) -> None:
+        self.emit_results(self._close(time), final=True)
+
+    def holds_results(self) -> bool:
+        return bool(self._first_ends)
+
+    def _add(self, key: bytes, batch: Columns, index: int) -> Session | None:
+        """Merge the record with the sessions that it touches. A record that fails extends none of them."""
+        state = self.reducer.add(None, batch, [index], self.fail)
+        if state is None:
+            return None
+        start = batch.times[index]
+        end = start + self.window.size_ms
+        touched: list[Session] = []
+        others: list[Session] = []
+        for each in self.store.get(key) or ():
+            (touched if each[0] < end and start < each[1] else others).append(each)
+        starts, ends, states = zip(*sorted([*touched, (start, end, state)], key=itemgetter(0)), strict=True)
+        session = starts[0], max(ends), reduce(self.reducer.merge, states)
+        self._put(key, sorted([*others, session], key=itemgetter(0)))
+        return session
+
+    def _close(self, time: int) -> list[Result]:
+        results = []
+        for _, key in self._first_ends.pop_due(time - self.window.grace_ms):
+            (start, end, state), *others = self.store.get(key)
+            self._put(key, others)
+            results.append((key, start, end, state, end - 1))
+        return results
+
+    def _put(self, key: bytes, sessions: list[Session]) -> None:
+        self.store.put(key, sessions or None)
+        if sessions:
+            self._index(key, sessions)
+
+    def _index(self, key: bytes, sessions: list[Session]) -> None:
+        self._first_ends.set(key, sessions[0][1])
+        self.last_end = max(self.last_end, sessions[-1][1])

@@ -1,0 +1,79 @@
+"""One node of a topology. Each task makes its own operator from it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Any
+
+from streamkeep.streams.codecs import Codec
+
+
+class Role(Enum):
+    """What the planner and the task need to know about a step."""
+
+    SOURCE = auto()
+    SINK = auto()
+    STATELESS = auto()
+    REKEY = auto()
+    MERGE = auto()
+    LATE = auto()
+    """The second output of a window."""
+    TABLE = auto()
+    AGGREGATE = auto()
+    WINDOW = auto()
+    PROCESS = auto()
+    ORDER = auto()
+    LOOKUP = auto()
+    """A stream-table join."""
+    STREAM_JOIN = auto()
+    TABLE_JOIN = auto()
+    SEND = auto()
+    """Writes a repartition topic."""
+    RECEIVE = auto()
+    """Reads a repartition topic."""
+
+
+TIMED = frozenset({Role.WINDOW, Role.PROCESS, Role.ORDER, Role.LOOKUP, Role.STREAM_JOIN})
+STATEFUL = TIMED | {Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN}
+READING = frozenset({Role.SOURCE, Role.RECEIVE})
+
+
+@dataclass(eq=False, frozen=True, slots=True, repr=False)
+class Step:
+    """`key` and `value` are the codecs of the step's output."""
+
+    role: Role
+    action: str
+    """What the user called: "map", "1h.agg"."""
+    name: str
+    """Made of what the step reads and does. A stateless step passes on the name of its input, so that
+    adding one renames no state."""
+    inputs: tuple[Step, ...]
+    key: Codec
+    value: Codec
+    operator: Callable[..., Any]
+    """Makes the operator from this step and the task's context."""
+    config: Any = None
+    """What that operator needs: a function, an `Aggregation`, and so on."""
+    topic: str = ""
+    """The topic that it reads or writes, or its changelog."""
+    traits: tuple[str, ...] = ()
+    """What must still hold for a later version of the program to use the stored state."""
+    is_table: bool = False
+
+    @property
+    def label(self) -> str:
+        """How error messages and dead letters name the step."""
+        return self.name if self.role in STATEFUL else f"{self.name}.{self.action}"
+
+    def upstream(self, *, within_task: bool = False) -> Iterator[Step]:
+        """This step and all that feed it, each once. `within_task` stops at repartition topics."""
+        seen, waiting = {self}, [self]
+        while waiting:
+            step = waiting.pop()
+            yield step
+            if not (within_task and step.role is Role.RECEIVE):
+                waiting += [each for each in dict.fromkeys(step.inputs) if each not in seen]
+                seen.update(step.inputs)

@@ -1,0 +1,113 @@
+"""The state of one step in one task: committed bytes in a backend, and the objects in use since then."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Protocol
+
+import msgspec
+
+from streamkeep.streams.codecs import Codec
+from streamkeep.streams.errors import StateError
+
+Changes = Mapping[bytes, bytes | None]
+"""New values by key. None deletes the key."""
+
+_TIME_BYTES = 8
+_TIME_BIAS = 2**63
+
+
+class Backend(Protocol):
+    """A copy of one changelog partition. It holds only what is committed."""
+
+    @property
+    def offset(self) -> int:
+        """The changelog offset from which a restore goes on."""
+
+    def get(self, key: bytes, /) -> bytes | None: ...
+
+    def __iter__(self) -> Iterator[bytes]: ...
+
+    def items(self) -> Iterable[tuple[bytes, bytes]]: ...
+
+    def write(self, changes: Changes, offset: int) -> None:
+        """Apply the changes and set `offset`, atomically."""
+
+    def close(self) -> None: ...
+
+
+class MemoryBackend(dict[bytes, Any]):
+    """The default backend."""
+
+    offset = 0
+
+    def write(self, changes: Changes, offset: int) -> None:
+        self.offset = offset
+        if None not in changes.values():
+            self.update(changes)
+            return
+        for key, value in changes.items():
+            if value is None:
+                self.pop(key, None)
+            else:
+                self[key] = value
+
+    def close(self) -> None:
+        """There is nothing to release."""
+
+
+class Store:
+    """Between two commits a key is decoded at most once and encoded at most once. None means absent."""
+
+    def __init__(self, step: str, backend: Backend, codec: Codec) -> None:
+        self.backend = backend
+        self._step = step
+        self._codec = codec
+        self._read: dict[bytes, Any] = {}
+        self._changed: dict[bytes, Any] = {}
+
+    def get(self, key: bytes) -> Any:
+        if key in self._changed:
+            return self._changed[key]
+        if key not in self._read:
+            self._read[key] = self.committed(key)
+        return self._read[key]
+
+    def put(self, key: bytes, value: Any) -> None:
+        self._changed[key] = value
+
+    def committed(self, key: bytes) -> Any:
+        """The value as of the last commit."""
+        data = self.backend.get(key)
+        return None if data is None else self._decode(key, data)
+
+    def committed_items(self) -> Iterator[tuple[bytes, Any]]:
+        return ((key, self._decode(key, data)) for key, data in self.backend.items())
+
+    def take_changes(self) -> Changes:
+        """The changelog records of this commit. They must reach the backend before the next access."""
+        changed, self._changed, self._read = self._changed, {}, {}
+        keep, stored = self._codec.keep, self.backend.get
+        return {
+            key: None if value is None else keep(value)
+            for key, value in changed.items()
+            if value is not None or stored(key) is not None
+        }
+
+    def _decode(self, key: bytes, data: bytes) -> Any:
+        try:
+            return self._codec.decode(data)
+        except (ValueError, msgspec.DecodeError) as error:
+            raise StateError(
+                f"the stored state of key {key!r} in step '{self._step}' cannot be read: {error}",
+                advice="Change the type back, or drop the state with `streamctl streams reset`.",
+            ) from error
+
+
+def timed_key(time: int, key: bytes) -> bytes:
+    """A store key that begins with a time. Such keys sort as their times do."""
+    return (time + _TIME_BIAS).to_bytes(_TIME_BYTES) + key
+
+
+def split_timed_key(stored: bytes) -> tuple[int, bytes]:
+    return int.from_bytes(stored[:_TIME_BYTES]) - _TIME_BIAS, stored[_TIME_BYTES:]

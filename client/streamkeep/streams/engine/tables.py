@@ -1,0 +1,90 @@
+"""The operators whose output is a table: a stream of updates by key, in which None deletes the key."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from copy import deepcopy
+from typing import Any
+
+from streamkeep.streams.codecs import codec_of, json_codec, msgpack_codec, skipping_none
+from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes, picker
+from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.messages import Partial
+from streamkeep.streams.engine.operator import StatefulOperator
+from streamkeep.streams.engine.reducers import Reducer
+from streamkeep.streams.engine.step import Step
+
+
+class SourceTable(StatefulOperator):
+    """Keeps the latest value of each key of a topic."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context, codec_of(bytes))
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, _ = self.encode_keys(batch)
+        encoded, keys = self.encode_records(batch)
+        for key, data in zip(keys, encoded.values, strict=True):
+            self.store.put(key, data)
+        self.emit(batch)
+
+
+class AggregateTable(StatefulOperator):
+    """Aggregates without windows. It emits one update for each key that a batch has changed."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        self._reducer: Reducer = step.config.reducer
+        super().__init__(step, context, json_codec(self._reducer.state_type))
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, keys = self.encode_keys(batch)
+        every_update = self.step.config.emits_every_update
+        singly = ((key, [index]) for index, key in enumerate(keys))
+        watermarks = self.watermarks(batch)
+        updates = []
+        for key, indexes in singly if every_update else group_indexes(keys).items():
+            before = self.store.get(key)
+            state = self._reducer.add(before, batch, indexes, self.fail)
+            if state is not None or before is not None:
+                value, last = self._update(key, state), indexes[-1]
+                value = deepcopy(value) if every_update else value
+                updates.append((batch.keys[last], value, max(picker(indexes)(batch.times)), watermarks[last]))
+        self.emit(columns_of(updates))
+
+    def receive_partials(self, partials: Iterable[Partial]) -> None:
+        merge, decode = self._reducer.merge, self.step.key.decode
+        updates = [
+            (decode(key), self._update(key, merge(self.store.get(key), state)), newest)
+            for _, key, _, newest, state in partials
+        ]
+        self.emit(columns_of(updates))
+
+    def _update(self, key: bytes, state: Any) -> Any:
+        self.store.put(key, state)
+        return None if state is None else self._reducer.result(state)
+
+
+class TableJoin(StatefulOperator):
+    """Keeps both sides of each key. `step.config` is a `Join`."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context, msgpack_codec(list[bytes | None]))
+        self._decode_left, self._decode_right = (skipping_none(each.value.decode) for each in step.inputs)
+
+    def receive(self, batch: Columns, side: int) -> None:
+        batch, keys = self.encode_records(batch, side)
+        changed, pairs = [], []
+        for index, key in enumerate(keys):
+            before = self.store.get(key) or [None, None]
+            pair = before.copy()
+            pair[side] = batch.values[index]
+            self.store.put(key, None if pair == [None, None] else pair)
+            if self.step.config.has_result(*pair) or self.step.config.has_result(*before):
+                changed.append(index)
+                pairs.append(pair)
+        batch = batch.with_keys(list(map(self.step.key.decode, keys))).take(changed)
+        batch, values = self.apply(self._merge, batch, pairs)
+        self.emit(batch.with_values(values))
+
+    def _merge(self, pair: Sequence[bytes | None]) -> Any:
+        return self.step.config.result(self._decode_left(pair[0]), self._decode_right(pair[1]))

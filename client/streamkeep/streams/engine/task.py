@@ -1,0 +1,198 @@
+"""A task: one partition number of all inputs of a sub-topology, with its operators and their state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import msgspec
+
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.streams.engine.context import Context, Environment, Write
+from streamkeep.streams.engine.inputs import Input, Source
+from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.step import READING, STATEFUL, TIMED, Role, Step
+from streamkeep.streams.engine.store import Backend, Changes
+from streamkeep.streams.engine.windowing import WindowOperator
+from streamkeep.streams.errors import StateError
+from streamkeep.streams.times import END_OF_TIME, NO_TIME
+from streamkeep.topic_partition import TopicPartition
+
+
+@dataclass(frozen=True, eq=False, slots=True)
+class TaskSpec:
+    """The steps of a task, each after its inputs."""
+
+    steps: tuple[Step, ...]
+    partition: int
+
+    @property
+    def inputs(self) -> list[TopicPartition]:
+        return [TopicPartition(step.topic, self.partition) for step in self.steps if step.role in READING]
+
+    @property
+    def changelogs(self) -> list[TopicPartition]:
+        return [TopicPartition(step.topic, self.partition) for step in self.steps if step.role in STATEFUL]
+
+
+class Progress(msgspec.Struct, omit_defaults=True):
+    """The metadata of a committed offset: the time of a source partition, and of the task's steps by name."""
+
+    time: int = NO_TIME
+    silent_ms: int = 0
+    steps: dict[str, int] = msgspec.field(default_factory=dict)
+
+
+class StateChange(NamedTuple):
+    changelog: TopicPartition
+    backend: Backend
+    changes: Changes
+
+    def as_write(self) -> Write:
+        topic, partition = self.changelog
+        return Write(topic, list(self.changes), list(self.changes.values()), partition=partition)
+
+
+@dataclass(slots=True)
+class Commit:
+    """What must be written atomically. Afterwards `state` is applied to its backends. If the commit fails,
+    its tasks are of no more use."""
+
+    writes: list[Write] = field(default_factory=list)
+    state: list[StateChange] = field(default_factory=list)
+    offsets: dict[TopicPartition, CommittedOffset] = field(default_factory=dict)
+
+
+class Task:
+    """It starts from restored `backends`, by changelog topic, and the committed `offsets` of its inputs."""
+
+    def __init__(
+        self,
+        spec: TaskSpec,
+        environment: Environment,
+        backends: Mapping[str, Backend],
+        offsets: Mapping[TopicPartition, CommittedOffset],
+    ) -> None:
+        self.context = Context(environment, spec.partition, backends)
+        self.operators = _connect(spec.steps, self.context)
+        inputs = [each for each in self.operators.values() if isinstance(each, Input)]
+        self.inputs = sorted(inputs, key=lambda each: (not each.step.is_table, each.step.topic))
+        """In the order in which they take their turns at equal times."""
+        self.sources = [each for each in self.inputs if isinstance(each, Source)]
+        self._stateful = [each for each in self.operators.values() if isinstance(each, StatefulOperator)]
+        self._interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
+        self._resume(offsets)
+        self._committed = [each.position for each in self.inputs]
+        self._has_results = False
+
+    def step(self) -> bool:
+        """Process one batch, the earliest of all inputs. False if there is none, or if an input has records
+        that are not fetched yet and might be earlier."""
+        ready = [each for each in self.inputs if each.queue]
+        if not ready or any(each.has_more and not each.queue for each in self.inputs):
+            return False
+        if len(ready) == 1:
+            ready[0].process(END_OF_TIME)
+        elif self._interleaves:
+            (_, first), (time, second), *_ = sorted((each.span()[0], rank) for rank, each in enumerate(ready))
+            ready[first].process(time if first < second else time - 1)
+        else:
+            # Joins with a stream need only that the table is not behind, so batches can stay whole.
+            min(ready, key=lambda each: each.span()[0 if each.step.is_table else 1]).process(END_OF_TIME)
+        return True
+
+    def finish(self, step: Step) -> None:
+        """The input of this step has ended in all tasks."""
+        if step in self.operators:
+            self.operators[step].finish()
+
+    def take_results(self) -> list[Write]:
+        """The records for the user's topics since the last call."""
+        results, self.context.results = self.context.results, []
+        self._has_results |= bool(results)
+        return results
+
+    def prepare(self, commit: Commit) -> None:
+        """Add to a commit all that the task has done since the last one."""
+        state = list(self._flush())
+        writes = self.take_results() + self.context.internal
+        positions = [each.position for each in self.inputs]
+        if state or writes or self._has_results or positions != self._committed:
+            commit.writes += writes
+            commit.state += state
+            commit.offsets |= self._offsets()
+        self.context.internal, self._committed, self._has_results = [], positions, False
+
+    def close(self) -> None:
+        for backend in self.context.backends.values():
+            backend.close()
+
+    def _flush(self) -> Iterator[StateChange]:
+        for step, operator in self.operators.items():
+            try:
+                operator.flush()
+                if isinstance(operator, StatefulOperator) and (changes := operator.store.take_changes()):
+                    changelog = TopicPartition(step.topic, self.context.partition)
+                    yield StateChange(changelog, operator.store.backend, changes)
+            except StateError as error:
+                raise StateError(f"in step '{step.name}', {error.message}") from error
+
+    def _offsets(self) -> dict[TopicPartition, CommittedOffset]:
+        steps = {each.step.name: each.frontier.time for each in self._stateful if each.step.role in TIMED}
+        offsets = {}
+        for each in self.inputs:
+            progress = (
+                Progress(each.time, each.silent_ms, steps)
+                if isinstance(each, Source)
+                else Progress(steps=steps)
+            )
+            offsets[each.topic_partition] = CommittedOffset(
+                each.position, msgspec.json.encode(progress).decode()
+            )
+        return offsets
+
+    def _resume(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        for each in self.inputs:
+            committed = offsets[each.topic_partition]
+            progress = progress_of(committed)
+            each.fetched = committed.offset
+            if isinstance(each, Source):
+                each.time, each.silent_ms = progress.time, progress.silent_ms
+            for operator in self._stateful:
+                operator.frontier.time = max(
+                    operator.frontier.time, progress.steps.get(operator.step.name, NO_TIME)
+                )
+        for operator in self._stateful:
+            operator.resume()
+
+
+def find_committed(environment: Environment, tasks: Iterable[Task], topic: str, key: bytes) -> bytes | None:
+    """Look a key up in a global table or a changelog. Producers may use any partitioner, so all are asked."""
+    for backends in (environment.global_tables, *(task.context.backends for task in tasks)):
+        if topic in backends and (data := backends[topic].get(key)) is not None:
+            return data
+    return None
+
+
+def progress_of(committed: CommittedOffset) -> Progress:
+    """An offset that somebody else has set, with `group reset` for example, says nothing about time."""
+    try:
+        return msgspec.json.decode(committed.metadata, type=Progress)
+    except msgspec.DecodeError:
+        return Progress()
+
+
+def _connect(steps: Sequence[Step], context: Context) -> dict[Step, Operator]:
+    operators: dict[Step, Operator] = {}
+    for step in steps:
+        operator = operators[step] = step.operator(step, context)
+        if step.role is Role.LATE:
+            window = operators[step.inputs[0]]
+            assert isinstance(window, WindowOperator), "only windows have late records"
+            window.late = operator
+        elif step.role is not Role.RECEIVE:
+            for side, source in enumerate(step.inputs):
+                if source in operators:  # A merged topic may have fewer partitions than the others.
+                    operators[source].outputs.append((operator, side))
+    return operators

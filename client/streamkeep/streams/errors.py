@@ -1,0 +1,26 @@
+"""The errors of a streams application."""
+
+from __future__ import annotations
+
+from streamkeep_common.errors import StreamkeepError
+
+
+class TopologyError(StreamkeepError):
+    """The steps of an application do not fit each other, its topics, or the state of its earlier runs."""
+
+    advice = "Nothing was changed."
+
+
+class ProcessingError(StreamkeepError):
+    """A record could not be decoded or encoded, or a function raised. `__cause__` is the original error."""
+
+    advice = (
+        "The record was not committed and is read again at the next start. "
+        "To go on without such records, give App(errors='skip') or the name of a dead-letter topic."
+    )
+
+
+class StateError(StreamkeepError):
+    """State cannot be stored so that it reads back unchanged, or stored state cannot be read."""
+
+    advice = "Name the type with value= or state= on the step that makes the value."

@@ -1,0 +1,139 @@
+"""All tasks of an application over topics that are lists in memory. The test driver is built on it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.streams.async_calls import AsyncCalls
+from streamkeep.streams.engine.columns import group_indexes, picker
+from streamkeep.streams.engine.context import Environment, Write
+from streamkeep.streams.engine.inputs import Input
+from streamkeep.streams.engine.store import MemoryBackend
+from streamkeep.streams.engine.task import Commit, Task, TaskSpec, find_committed
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.options import Options
+from streamkeep.streams.times import END_OF_TIME
+from streamkeep.streams.topology.layout import Layout
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.partitioning import KeyHashes
+
+
+class MemoryRun:
+    """Everything is encoded and committed as it would be with a cluster."""
+
+    def __init__(self, layout: Layout, options: Options, now_ms: int = END_OF_TIME) -> None:
+        self.layout = layout
+        self.now_ms = now_ms
+        self.topics: defaultdict[str, list[Write]] = defaultdict(list)
+        self._async_calls = AsyncCalls()
+        self.environment = Environment(
+            options,
+            layout.partitions,
+            layout.topic_partitions,
+            {topic: MemoryBackend() for topic in layout.graph.global_topics},
+            lambda: self.now_ms,
+            self._async_calls.map,
+            lambda _story: None,
+            Metrics(tasks=len(layout.tasks)),
+        )
+        self._logs: dict[TopicPartition, list[ConsumedBatch]] = {
+            each: [] for spec in layout.tasks for each in spec.inputs
+        }
+        self._offsets = dict.fromkeys(self._logs, CommittedOffset(0))
+        self._backends = {each: MemoryBackend() for spec in layout.tasks for each in spec.changelogs}
+        self._inputs: dict[TopicPartition, Input] = {}
+        self._hashes = KeyHashes()
+        self.tasks: dict[TaskSpec, Task] = {}
+        for spec in layout.tasks:
+            self.start(spec)
+
+    def start(self, spec: TaskSpec) -> None:
+        """Start a task from its last commit, in place of the one that runs."""
+        backends = {each.topic: self._backends[each] for each in spec.changelogs}
+        task = self.tasks[spec] = Task(spec, self.environment, backends, self._offsets)
+        for each in task.inputs:
+            self._inputs[each.topic_partition], each.has_more = each, False
+            for batch in self._logs[each.topic_partition]:
+                if batch.next_offset > each.fetched:
+                    self._deliver(batch.split(each.fetched)[1])
+
+    def write(self, write: Write) -> None:
+        """Append to a topic. Records without key and partition go to partition 0."""
+        self.topics[write.topic].append(write)
+        keys = write.keys or [None] * len(write.values)
+        if (table := self.environment.global_tables.get(write.topic)) is not None:
+            table.write(
+                {key: value for key, value in zip(keys, write.values, strict=True) if key is not None}, 0
+            )
+        if (write.topic, 0) not in self._logs:
+            return
+        if write.partition is not None:
+            self._append(write, write.partition, lambda column: column)
+            return
+        count = self.layout.topic_partitions[write.topic]
+        chosen = (0 if key is None else self._hashes[key] % count for key in keys)
+        for partition, indexes in group_indexes(chosen).items():
+            self._append(write, partition, picker(indexes))
+
+    def commit(self, task: Task) -> bool:
+        """False if the task had done nothing."""
+        commit = Commit()
+        task.prepare(commit)
+        self._offsets |= commit.offsets
+        for change in commit.state:
+            change.backend.write(change.changes, 0)
+        for write in commit.writes:
+            self.write(write)
+        self.environment.metrics.commits += bool(commit.offsets)
+        return bool(commit.offsets)
+
+    def settle(self) -> None:
+        """Process and commit until nothing is left."""
+        is_busy = True
+        while is_busy:
+            is_busy = False
+            for task in self.tasks.values():
+                while task.step():
+                    pass
+                is_busy |= self.commit(task)
+
+    def finish(self) -> None:
+        """End the input."""
+        self.settle()
+        for step in self.layout.finishing_order():
+            for task in self.tasks.values():
+                task.finish(step)
+            self.settle()
+
+    def fetch(self, topic: str, key: bytes) -> bytes | None:
+        return find_committed(self.environment, self.tasks.values(), topic, key)
+
+    def close(self) -> None:
+        self._async_calls.close()
+
+    def _append(self, write: Write, partition: int, pick: Callable[[Sequence[Any]], Sequence[Any]]) -> None:
+        topic_partition = TopicPartition(write.topic, partition)
+        log, values = self._logs[topic_partition], pick(write.values)
+        start = log[-1].next_offset if log else 0
+        batch = ConsumedBatch[bytes, bytes](
+            topic_partition,
+            offsets=range(start, start + len(values)),
+            timestamps_ms=pick(write.times) if write.times else [0] * len(values),
+            keys=pick(write.keys) if write.keys else None,
+            values=values,
+            headers=dict(enumerate(pick(write.headers))) if write.headers else {},
+            leader_epoch=0,
+            next_offset=start + len(values),
+            size_bytes=0,
+        )
+        log.append(batch)
+        self._deliver(batch)
+
+    def _deliver(self, batch: ConsumedBatch) -> None:
+        reader = self._inputs[batch.topic_partition]
+        reader.add(batch)
+        reader.fetched = batch.next_offset

@@ -1,0 +1,31 @@
+"""What one process of an application counts."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class Metrics:
+    """Figures of this process since `run` began. Work that is repeated after a failure is counted again.
+
+    read, written   records from source topics, and records to output and dead-letter topics.
+    late            records that came after their windows had closed.
+    failed          records that were skipped or sent to the dead-letter topic.
+    future          records whose time was more than `max_clock_skew` ahead of the clock.
+    restored        changelog records that were read to rebuild state.
+    commits         commits that succeeded.
+    tasks           tasks that run now; `restoring` more are loading their state.
+    lag             offsets between the running tasks and the ends of their source partitions.
+    """
+
+    read: int = 0
+    written: int = 0
+    late: int = 0
+    failed: int = 0
+    future: int = 0
+    restored: int = 0
+    commits: int = 0
+    tasks: int = 0
+    restoring: int = 0
+    lag: int = 0

@@ -1,0 +1,38 @@
+"""The base class for logic with its own state and timer for each key."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Generic, TypeVar
+
+from streamkeep.streams.times import Duration, duration_ms
+
+K = TypeVar("K")
+V = TypeVar("V")
+W = TypeVar("W")
+
+
+class Process(ABC, Generic[K, V, W]):
+    """Subclass it as a dataclass whose fields all have defaults. There is one instance for each key, and its
+    fields are its state. An instance that equals a new one and has no timer takes no space.
+
+    `key` is the instance's key, `now_ms` the time of the record or timer that is being handled, and
+    `wake_ms` the time of the pending timer, or None.
+    """
+
+    key: K
+    now_ms: int
+    wake_ms: int | None = None
+
+    @abstractmethod
+    def on_record(self, value: V, /) -> Iterable[W] | None:
+        """Handle one record, and yield any number of results. Yield copies of mutable state."""
+
+    def on_timer(self) -> Iterable[W] | None:
+        """Called when event time reaches the timer, before any later record of this key. It may yield."""
+        return None
+
+    def wake(self, after: Duration | None) -> None:
+        """Set the key's timer to `now_ms` plus `after`, in place of the pending one. None cancels it."""
+        self.wake_ms = None if after is None else self.now_ms + duration_ms(after, "after", minimum=1)

@@ -1,0 +1,120 @@
+"""What a process does before it takes tasks: it checks the program against the cluster and creates topics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.streams.engine.step import STATEFUL, Role
+from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.options import Options
+from streamkeep.streams.runtime.registry import Registry
+from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
+from streamkeep.streams.topology.about import About, about, check_compatible
+from streamkeep.streams.topology.graph import Graph
+from streamkeep.streams.topology.layout import Layout
+from streamkeep_common.errors import TopicExistsError, UnknownTopicError, raise_if_error
+from streamkeep_common.seams.clock import Clock
+from streamkeep_proto.v1.coordinator_pb2 import NewTopic
+
+_COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "64MiB"}
+_CHANGELOG = _COMPACTED | {"delete_retention_ms": str(TOMBSTONE_RETENTION_MS)}
+_REPARTITION = {
+    "cleanup_policy": "delete",
+    "retention_ms": "-1",
+    "retention_bytes": "-1",
+    "segment_bytes": "64MiB",
+}
+
+_DEPARTURE_S = 0.5
+"""A process that was killed a moment ago is still listed as a member for about so long."""
+
+
+@dataclass(frozen=True, slots=True)
+class Deployment:
+    """`client_id` is the same for all processes that may run together."""
+
+    layout: Layout
+    registry: Registry
+    client_id: str
+
+    async def check_members(self, clock: Clock) -> None:
+        """Raises TopologyError if the group has a member that runs something else."""
+        for wait_s in (0, _DEPARTURE_S):
+            await clock.sleep(wait_s)
+            strangers = [each for each in await self.registry.members() if each.client_id != self.client_id]
+            if not strangers:
+                return
+        raise TopologyError(
+            f"the name '{self.layout.graph.app}' is in use by a program with other topics, stateful steps or "
+            f"`until` (member {strangers[0].member_id}, client {strangers[0].client_id})",
+            advice="Choose another name, or stop all processes of the old version first.",
+        )
+
+
+async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool) -> Deployment:
+    """Raises TopologyError before it has changed anything."""
+    admin, registry = Admin(client), Registry(client, graph.app)
+    stored = await registry.about()
+    others = {registry.topic: _COMPACTED} | (
+        {options.dead_letter_topic: {}} if options.dead_letter_topic else {}
+    )
+    named = [*(step.topic for step in graph.steps if step.topic), *graph.global_topics, *others]
+    existing = await _partition_counts(admin, named)
+    layout = Layout(graph, existing)
+    current = about(layout)
+    if stored is not None:
+        check_compatible(graph.app, stored, current)
+        _check_state_exists(graph.app, stored, existing)
+    deployment = Deployment(layout, registry, current.fingerprint + ("-to-end" if to_end else ""))
+    await deployment.check_members(client.clock)
+    wanted = await _written_topics(admin, layout) | others
+    missing = [
+        NewTopic(name=name, partitions=layout.topic_partitions.get(name, 1), settings=settings)
+        for name, settings in wanted.items()
+        if name not in existing
+    ]
+    for error in (await admin.create_topics(missing)).outcomes.failed.values():
+        if not isinstance(error, TopicExistsError):  # Processes start at the same time.
+            raise error
+    if current != stored:
+        await registry.record(current)
+    return deployment
+
+
+def _check_state_exists(app: str, stored: About, existing: Mapping[str, int]) -> None:
+    for topic, each in stored.internal.items():
+        if topic not in existing:
+            raise TopologyError(
+                f"topic '{topic}' of step '{each.step}' was deleted",
+                advice=f"Start anew with `streamctl streams reset {app}`, or go on without that "
+                f"state by adding `--step {each.step}`.",
+            )
+
+
+async def _partition_counts(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
+    counts = {}
+    for topic in await admin.describe_topics(dict.fromkeys(topics)):
+        with suppress(UnknownTopicError):
+            raise_if_error(topic.error)
+            counts[topic.name] = len(topic.partitions)
+    return counts
+
+
+async def _written_topics(admin: Admin, layout: Layout) -> dict[str, dict[str, str]]:
+    """The settings of each. Results carry the times of their inputs, and so need their retention."""
+    sources = [await admin.describe_topic_settings(topic) for topic in layout.external]
+    retentions = [int(settings["retention_ms"].value) for settings in sources]
+    results = {"retention_ms": str(-1 if -1 in retentions else max(retentions))} if retentions else {}
+    topics = {}
+    for step in layout.graph.steps:
+        if step.role in STATEFUL:
+            topics[step.topic] = _CHANGELOG
+        elif step.role is Role.SEND:
+            topics[step.topic] = _REPARTITION
+        elif step.role is Role.SINK:
+            topics[step.topic] = _COMPACTED if step.is_table else results
+    return topics

@@ -1,0 +1,145 @@
+"""State in SQLite or RocksDB. Each write stores its checkpoint atomically with the rows.
+
+Neither syncs at each write: what a power cut takes is read from the changelog again.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from threading import Lock
+from typing import Any
+
+import msgspec
+
+from streamkeep.streams.engine.store import Changes
+from streamkeep.streams.errors import StateError
+
+_CHECKPOINT = b"c"
+_ROW = b"r"
+"""Precedes the key of each row, which keeps it apart from the checkpoint."""
+
+
+class Checkpoint(msgspec.Struct):
+    """Of which changelog partition a store is a copy, up to where, and since when."""
+
+    changelog: str
+    topic_id: bytes
+    offset: int = 0
+    written_ms: int = 0
+
+
+class DiskBackend(ABC):
+    """`checkpoint` is the stored one, or `empty` for a new store."""
+
+    def __init__(self, directory: Path, empty: Checkpoint, now_ms: Callable[[], int]) -> None:
+        self._now_ms = now_ms
+        self._open(directory)
+        data = self._get(_CHECKPOINT)
+        self.checkpoint = empty if data is None else msgspec.json.decode(data, type=Checkpoint)
+
+    @property
+    def offset(self) -> int:
+        return self.checkpoint.offset
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._get(_ROW + key)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return (key for key, _ in self.items())
+
+    def items(self) -> Iterable[tuple[bytes, bytes]]:
+        return ((key[len(_ROW) :], value) for key, value in self._items() if key != _CHECKPOINT)
+
+    def write(self, changes: Changes, offset: int) -> None:
+        self.checkpoint = msgspec.structs.replace(self.checkpoint, offset=offset, written_ms=self._now_ms())
+        rows = {_ROW + key: value for key, value in changes.items()}
+        rows[_CHECKPOINT] = msgspec.json.encode(self.checkpoint)
+        self._write(rows)
+
+    @abstractmethod
+    def close(self) -> None: ...
+    @abstractmethod
+    def _open(self, directory: Path) -> None: ...
+    @abstractmethod
+    def _get(self, key: bytes) -> bytes | None: ...
+    @abstractmethod
+    def _items(self) -> Iterable[tuple[bytes, bytes]]: ...
+    @abstractmethod
+    def _write(self, changes: Changes) -> None: ...
+
+
+class SqliteBackend(DiskBackend):
+    def close(self) -> None:
+        self._database.close()
+
+    def _open(self, directory: Path) -> None:
+        self._lock = Lock()  # Any thread may call `Table.get`.
+        self._database = sqlite3.connect(directory / "state.db", check_same_thread=False)
+        try:
+            self._database.executescript(
+                "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;"
+                "CREATE TABLE IF NOT EXISTS state (key BLOB PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID"
+            )
+        except sqlite3.Error as error:
+            self.close()
+            raise _unreadable(directory, error) from error
+
+    def _get(self, key: bytes) -> bytes | None:
+        with self._lock:
+            rows = self._database.execute("SELECT value FROM state WHERE key = ?", (key,)).fetchall()
+        return rows[0][0] if rows else None
+
+    def _items(self) -> Iterable[tuple[bytes, bytes]]:
+        return self._database.execute("SELECT key, value FROM state")
+
+    def _write(self, changes: Changes) -> None:
+        with self._lock, self._database as transaction:
+            kept = (row for row in changes.items() if row[1] is not None)
+            transaction.executemany("INSERT OR REPLACE INTO state VALUES (?, ?)", kept)
+            deleted = ((key,) for key, value in changes.items() if value is None)
+            transaction.executemany("DELETE FROM state WHERE key = ?", deleted)
+
+
+class RocksBackend(DiskBackend):
+    def close(self) -> None:
+        self._database.close()
+
+    def _open(self, directory: Path) -> None:
+        try:
+            from rocksdict import Options, Rdict
+        except ModuleNotFoundError as error:
+            raise StateError(
+                "store='rocksdb' needs an extra", advice="pip install 'streamkeep[rocksdb]'"
+            ) from error
+        try:
+            self._database: Any = Rdict(str(directory), Options(raw_mode=True))
+        except Exception as error:  # rocksdict raises plain exceptions.
+            raise _unreadable(directory, error) from error
+
+    def _get(self, key: bytes) -> bytes | None:
+        value: bytes | None = self._database.get(key)
+        return value
+
+    def _items(self) -> Iterable[tuple[bytes, bytes]]:
+        yield from self._database.items()
+
+    def _write(self, changes: Changes) -> None:
+        from rocksdict import WriteBatch
+
+        batch = WriteBatch(raw_mode=True)
+        for key, value in changes.items():
+            if value is None:
+                batch.delete(key)
+            else:
+                batch.put(key, value)
+        self._database.write(batch)
+
+
+def _unreadable(directory: Path, error: Exception) -> StateError:
+    return StateError(
+        f"the store in {directory} cannot be opened: {error}",
+        advice="Remove it: it is rebuilt from its changelog.",
+    )

@@ -1,0 +1,108 @@
+"""How a run with `until="end"` ends.
+
+Windows may close only when no record is on its way between tasks. One process that has all tasks can know
+that by itself. So when the sources are read, all processes but one leave the group and wait for that one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from threading import Event
+
+from streamkeep.client import Client
+from streamkeep.consumer.consumer import Consumer
+from streamkeep.streams.runtime.deployment import Deployment
+from streamkeep.streams.runtime.loading import high_watermarks
+from streamkeep.streams.runtime.member import Member
+from streamkeep.streams.runtime.worker import Worker, on_loop
+from streamkeep.topic_partition import TopicPartition
+
+_LOOK_S = 0.2
+_PATIENCE_S = 3.0
+"""Others may have started earlier and end at lower offsets. To leave too early costs only parallelism."""
+
+
+class Ending:
+    """`ends` are the offsets at which the source partitions ended when this process started."""
+
+    def __init__(self, client: Client, deployment: Deployment, stopping: Event) -> None:
+        self._client = client
+        self._registry = deployment.registry
+        self._layout = deployment.layout
+        self._stopping = stopping
+        self._starts, self.ends = on_loop(self._find_bounds)
+        self._last_finish: bytes | None = None
+        self._progress: dict[TopicPartition, int] = {}
+        self._looked_s = self._progress_s = client.clock.monotonic()
+
+    def may_leave(self, worker: Worker) -> bool:
+        """Whether this process has done its part: it has finished the run, or leaves that to another."""
+        if worker.restoring or not worker.is_caught_up():
+            return False
+        if self._has_all_tasks(worker):
+            return self._finish(worker)
+        now_s = self._client.clock.monotonic()
+        if now_s < self._looked_s + _LOOK_S:
+            return False
+        self._looked_s = now_s
+        return on_loop(self._is_follower, worker.session.member)
+
+    def wait_for_finish(self) -> bool:
+        """After leaving. False if all others are gone without having finished, so this process must."""
+        while True:
+            members = on_loop(self._registry.members)
+            if on_loop(self._registry.last_finish) != self._last_finish:
+                return True
+            if not members or self._stopping.is_set():
+                return False
+            on_loop(self._client.clock.sleep, _LOOK_S)
+
+    def _finish(self, worker: Worker) -> bool:
+        if not self._drain(worker):
+            return False
+        for step in self._layout.finishing_order():
+            for task in worker.tasks.values():
+                task.finish(step)
+            if not self._drain(worker):
+                return False
+        on_loop(self._registry.record_finish)
+        return True
+
+    def _drain(self, worker: Worker) -> bool:
+        """Process until the application's own topics are read. False if a task was taken away meanwhile."""
+        own = [each for each in worker.inputs if each not in self.ends]
+        while True:
+            worker.commit()
+            ends = on_loop(high_watermarks, self._client, own)
+            if _has_reached(worker, ends):
+                return True
+            while not _has_reached(worker, ends):
+                worker.turn()
+                if self._stopping.is_set() or not self._has_all_tasks(worker):
+                    return False
+
+    def _has_all_tasks(self, worker: Worker) -> bool:
+        return len(worker.tasks) == len(self._layout.tasks)
+
+    async def _is_follower(self, member: Member) -> bool:
+        """The sources are read, and another member has the smallest id."""
+        committed = await member.committed(self.ends)
+        progress = {each: at.offset if at else self._starts[each] for each, at in committed.items()}
+        if progress != self._progress:
+            self._progress, self._progress_s = progress, self._looked_s
+        is_read = all(progress[each] >= end for each, end in self.ends.items())
+        if not is_read and self._looked_s < self._progress_s + _PATIENCE_S:
+            return False
+        self._last_finish = await self._registry.last_finish()
+        return any(each.member_id < member.member_id for each in await self._registry.members())
+
+    async def _find_bounds(self) -> tuple[dict[TopicPartition, int], dict[TopicPartition, int]]:
+        sources = [
+            each for spec in self._layout.tasks for each in spec.inputs if each.topic in self._layout.external
+        ]
+        async with Consumer(self._client) as consumer:
+            return await consumer.beginning_offsets(sources), await consumer.end_offsets(sources)
+
+
+def _has_reached(worker: Worker, ends: Mapping[TopicPartition, int]) -> bool:
+    return all(worker.inputs[each].position >= end for each, end in ends.items())

@@ -1,0 +1,68 @@
+"""The consumer of one process: it polls the partitions of all its tasks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from streamkeep.blocking.loop_consumer import LoopConsumer
+from streamkeep.consumer.holdings import Notice
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.topic_partition import TopicPartition
+
+
+class Polled(NamedTuple):
+    """Either batches or a notice, which is to be answered with `heard`."""
+
+    batches: Sequence[ConsumedBatch]
+    notice: Notice | None
+    positions: dict[TopicPartition, tuple[int, int | None]]
+    """The position and lag of each assigned partition, behind the batches."""
+
+
+class Member(LoopConsumer):
+    """A task takes its inputs in the order of time, so it needs to choose which partitions deliver."""
+
+    async def join(self, tied: Sequence[Sequence[str]]) -> None:
+        """Subscribe to the input topics of all sub-topologies."""
+        await self.subscribe(
+            [topic for topics in tied for topic in topics],
+            tied=[topics for topics in tied if len(topics) > 1],
+            on_assigned=_told_by_poll,
+            on_revoked=_told_by_poll,
+        )
+
+    async def poll(self, wanted: Collection[TopicPartition], timeout_s: float) -> Polled:
+        """What has arrived of the wanted partitions. It waits up to the timeout if that is nothing."""
+        for each in self.assignment():
+            (self.resume if each in wanted else self.pause)(each)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self.arrive()
+        batches, self.arrived = self.arrived, ()
+        notice, self.notice = self.notice, None
+        return Polled(
+            batches, notice, {each: (self.position(each), self.lag(each)) for each in self.assignment()}
+        )
+
+    async def start_at(self, partition: TopicPartition, offset: int) -> None:
+        """A task starts from this offset. If the partition was lost meanwhile, the next poll reports that."""
+        fetcher = self._running()
+        reader = fetcher.readers.get(partition)
+        if reader is not None:
+            if reader.position != offset:
+                fetcher.seek(reader, offset)
+            # Transactions refuse the offset of a regained partition until the program has read from it
+            # again. A task commits its time for quiet partitions too.
+            self._checked_commits().uncommitted.hand_out(partition, reader.mark, offset, offset)
+
+    @property
+    def member_id(self) -> str:
+        assert self._group is not None, "it has joined"
+        return self._group.membership.member_id
+
+
+def _told_by_poll(_partitions: list[TopicPartition]) -> None:
+    """A consumer gives only the notices for which it has hooks."""

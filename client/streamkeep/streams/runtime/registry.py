@@ -1,0 +1,98 @@
+"""An application as the cluster knows it: the topic `<app>.about`, its group, and its internal topics."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+import msgspec
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.producer.producer import Producer
+from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.runtime.loading import TopicCopy
+from streamkeep.streams.topology.about import VERSION, About
+from streamkeep_common.errors import GroupNotEmptyError, UnknownGroupError, UnknownTopicError
+from streamkeep_proto.v1.groups_pb2 import MemberInfo
+
+_TOPOLOGY = b"topology"
+_FINISHED = b"finished"
+
+
+class Registry:
+    """Used by the processes of the application and by `streamctl streams`."""
+
+    def __init__(self, client: Client, app: str) -> None:
+        self.topic = f"{app}.about"
+        self._client = client
+        self._admin = Admin(client)
+        self._app = app
+
+    async def about(self) -> About | None:
+        """What the application has recorded, or None if it has never run."""
+        data = await self._read(_TOPOLOGY)
+        if data is None:
+            return None
+        try:
+            about = msgspec.json.decode(data, type=About)
+        except msgspec.DecodeError as error:
+            raise TopologyError(f"topic '{self.topic}' does not describe an application: {error}") from error
+        if about.version != VERSION:
+            raise TopologyError(f"application '{self._app}' was run by a newer release of Streamkeep")
+        return about
+
+    async def record(self, about: About) -> None:
+        await self._write(_TOPOLOGY, msgspec.json.encode(about))
+
+    async def last_finish(self) -> bytes | None:
+        """A token that changes whenever a run with `until="end"` is complete."""
+        return await self._read(_FINISHED)
+
+    async def record_finish(self) -> None:
+        await self._write(_FINISHED, self._client.rng.randbytes(8).hex().encode())
+
+    async def members(self) -> Sequence[MemberInfo]:
+        """The processes that run now."""
+        try:
+            return (await self._admin.describe_groups([self._app])).values_or_raise()[self._app].members
+        except UnknownGroupError:
+            return []
+
+    async def reset(self, about: About, steps: Collection[str], *, validate_only: bool = False) -> list[str]:
+        """Drop the state of some steps, or with none named all state and offsets. Returns the topics.
+
+        The record in `<app>.about` changes last, so a reset that was interrupted can be repeated, and the
+        application refuses to start until then.
+        """
+        if members := await self.members():
+            raise GroupNotEmptyError(
+                f"application '{self._app}' is running in {len(members)} process(es)", advice="Stop it first."
+            )
+        topics = [topic for topic, each in about.internal.items() if not steps or each.step in steps]
+        if not validate_only:
+            for topic in topics:
+                with suppress(UnknownTopicError):
+                    await self._admin.delete_topic(topic)
+            if steps:
+                kept = {topic: each for topic, each in about.internal.items() if topic not in topics}
+                await self.record(msgspec.structs.replace(about, internal=kept))
+            else:
+                with suppress(UnknownGroupError):
+                    (await self._admin.delete_groups([self._app])).values_or_raise()
+                await self._admin.delete_topic(self.topic)
+        return topics if steps else [*topics, self.topic]
+
+    async def _read(self, key: bytes) -> bytes | None:
+        copy = TopicCopy(self._client, self.topic)
+        try:
+            await copy.start()
+        except UnknownTopicError:
+            return None
+        finally:
+            await copy.close()
+        return copy.rows.get(key)
+
+    async def _write(self, key: bytes, value: bytes) -> None:
+        async with Producer(self._client) as producer:
+            await (await producer.send(self.topic, value, key=key))

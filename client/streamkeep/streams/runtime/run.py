@@ -1,0 +1,136 @@
+"""One call of `App.run`: from the first check to the last commit, through any number of sessions."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from threading import Event
+
+from streamkeep.client import Client
+from streamkeep.streams.async_calls import AsyncCalls
+from streamkeep.streams.engine.context import Environment
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.options import Options
+from streamkeep.streams.runtime.deployment import deploy
+from streamkeep.streams.runtime.ending import Ending
+from streamkeep.streams.runtime.loading import TopicCopy
+from streamkeep.streams.runtime.session import Session
+from streamkeep.streams.runtime.state_directory import StateDirectory
+from streamkeep.streams.runtime.worker import Worker, on_loop
+from streamkeep.streams.topology.graph import Graph
+from streamkeep.streams.topology.layout import Layout
+from streamkeep_common import errors
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.seams.real.disk import RealDisk
+
+_logger = get_logger(__name__)
+
+_REJOIN_S = 0.2
+_WARNING_INTERVAL_S = 10.0
+
+_ENDS_SESSION = (
+    errors.DeliveryTimeoutError,
+    errors.FencedMemberEpochError,
+    errors.PartitionNotOwnedError,
+    errors.ProducerFencedError,
+    errors.TimedOutError,
+    errors.TransactionAbortedError,
+    errors.TransactionOutcomeUnknownError,
+    errors.UnknownMemberError,
+    errors.UnknownTransactionalIdError,
+)
+"""A new session gets past these, as it does past retriable errors."""
+
+
+class Run:
+    """It ends in order when `stopping` is set."""
+
+    def __init__(
+        self, graph: Graph, options: Options, bootstrap: str | Sequence[str], stopping: Event
+    ) -> None:
+        self.metrics = Metrics()
+        self._graph = graph
+        self._options = options
+        self._stopping = stopping
+        self._client = Client(bootstrap)
+        self._tables = {topic: TopicCopy(self._client, topic) for topic in graph.global_topics}
+        self._directory = StateDirectory(options, RealDisk(), self._client.clock.now_ms)
+        self._async_calls = AsyncCalls()
+        self._worker: Worker | None = None
+        self._warned_s = float("-inf")
+
+    def run(self, *, to_end: bool) -> None:
+        with ExitStack() as resources, closing(self._directory), closing(self._async_calls):
+            resources.callback(on_loop, self._client.close)
+            deployment = on_loop(deploy, self._client, self._graph, self._options, to_end=to_end)
+            for table in self._tables.values():
+                resources.callback(on_loop, table.close)
+                on_loop(table.start)
+            ending = Ending(self._client, deployment, self._stopping) if to_end else None
+            environment = self._environment(deployment.layout)
+            resources.enter_context(_stopping_on_signals(self._stopping))
+            while not self._stopping.is_set():
+                try:
+                    self._serve(Session(self._client, deployment, environment, self._directory), ending)
+                    if ending is None or ending.wait_for_finish():
+                        return
+                except errors.StreamkeepError as error:
+                    if not (error.retriable or isinstance(error, _ENDS_SESSION)):
+                        raise
+                    _logger.warning("'%s' goes back to its last commit: %s", self._graph.app, error.message)
+                    on_loop(self._client.clock.sleep, _REJOIN_S)
+
+    def fetch(self, topic: str, key: bytes) -> bytes | None:
+        return None if self._worker is None else self._worker.fetch(topic, key)
+
+    def _serve(self, session: Session, ending: Ending | None) -> None:
+        worker = self._worker = Worker(session, None if ending is None else ending.ends)
+        try:
+            on_loop(session.start)
+            while not (self._stopping.is_set() or (ending is not None and ending.may_leave(worker))):
+                for table in self._tables.values():
+                    table.check()
+                worker.heartbeat()
+                worker.turn()
+            worker.commit()
+            on_loop(session.purge)
+        finally:
+            worker.close()
+            on_loop(session.close)
+
+    def _environment(self, layout: Layout) -> Environment:
+        return Environment(
+            self._options,
+            layout.partitions,
+            layout.topic_partitions,
+            {topic: table.rows for topic, table in self._tables.items()},
+            self._client.clock.now_ms,
+            self._async_calls.map,
+            self._warn_of_skipped,
+            self.metrics,
+        )
+
+    def _warn_of_skipped(self, story: str) -> None:
+        now_s = self._client.clock.monotonic()
+        if now_s >= self._warned_s + _WARNING_INTERVAL_S:
+            self._warned_s = now_s
+            _logger.warning("%s (failed records so far: %d)", story, self.metrics.failed)
+
+
+@contextmanager
+def _stopping_on_signals(stopping: Event) -> Iterator[None]:
+    """The first Ctrl-C or SIGTERM commits, and the second interrupts. A program's own handlers stay."""
+
+    def on_signal(*_: object) -> None:
+        if stopping.is_set():
+            raise KeyboardInterrupt
+        stopping.set()
+
+    with ExitStack() as handlers:
+        if threading.current_thread() is threading.main_thread():
+            for number in (signal.SIGINT, signal.SIGTERM):
+                if signal.getsignal(number) in (signal.SIG_DFL, signal.default_int_handler):
+                    handlers.callback(signal.signal, number, signal.signal(number, on_signal))
+        yield

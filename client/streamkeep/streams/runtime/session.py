@@ -1,0 +1,198 @@
+"""One membership of a process in its application's group: restoring tasks, writing and committing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from contextlib import AsyncExitStack, ExitStack, closing
+from typing import Any, NamedTuple
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.producer.delivery import Deliveries
+from streamkeep.producer.producer import Producer
+from streamkeep.streams.engine.context import Environment, Write
+from streamkeep.streams.engine.step import STATEFUL, Role
+from streamkeep.streams.engine.store import Backend
+from streamkeep.streams.engine.task import Commit, TaskSpec
+from streamkeep.streams.errors import StateError
+from streamkeep.streams.runtime.deployment import Deployment
+from streamkeep.streams.runtime.loading import high_watermarks, restore
+from streamkeep.streams.runtime.member import Member
+from streamkeep.streams.runtime.state_directory import StateDirectory
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.seams.tasks import start_task
+
+_logger = get_logger(__name__)
+
+_PURGE_INTERVAL_S = 10.0
+_PROBE_TIMEOUT_MS = 250
+_CLOSE_TIMEOUT_MS = 1_000
+
+
+class Restored(NamedTuple):
+    """What a task starts from."""
+
+    backends: dict[str, Backend]
+    offsets: dict[TopicPartition, CommittedOffset]
+
+
+class Session:
+    """After any error it is closed, and a new one starts from what is committed.
+
+    State and offsets are committed in a transaction under both guarantees. Without one, a crash between the
+    two would add records to the state twice or reopen a closed window, and a process that has lost its task
+    could overwrite its successor's changelog.
+    """
+
+    def __init__(
+        self, client: Client, deployment: Deployment, environment: Environment, directory: StateDirectory
+    ) -> None:
+        self.client = client
+        self.deployment = deployment
+        self.environment = environment
+        options, steps = environment.options, deployment.layout.graph.steps
+        self.member = Member(
+            client,
+            group=options.name,
+            client_id=deployment.client_id,
+            session_timeout_ms=options.session_timeout_ms,
+            max_processing_ms=None,
+            null_headers=True,
+        )
+        self._plain = Producer(client)
+        self._transactional: Producer | None = None
+        if options.guarantee == "exactly_once" or any(step.role in STATEFUL for step in steps):
+            # The group fences a process that has lost its tasks, so the id need not outlive the session.
+            self._transactional = Producer(
+                client, transactional_id=f"{options.name}-{client.rng.randbytes(8).hex()}"
+            )
+        self._directory = directory
+        self._unacknowledged: list[Deliveries] = []
+        self._restoring: dict[TaskSpec, asyncio.Task[Restored]] = {}
+        self._repartition_topics = {step.topic for step in steps if step.role is Role.RECEIVE}
+        self._consumed: dict[TopicPartition, int] = {}
+        self._resources = AsyncExitStack()
+
+    async def start(self) -> None:
+        self._resources.push_async_callback(self.member.close)
+        for producer in filter(None, (self._plain, self._transactional)):
+            self._resources.push_async_callback(producer.close, timeout_ms=_CLOSE_TIMEOUT_MS)
+            await producer.start()
+        self._resources.push_async_callback(_cancel, start_task(self._purge_regularly()))
+        await self.member.join(self.deployment.layout.tied)
+        await self.deployment.check_members(self.client.clock)
+
+    async def close(self) -> None:
+        async with self._resources:
+            await self.restore_only(())
+
+    # --- restoring ---
+
+    async def restore_only(self, specs: Sequence[TaskSpec]) -> dict[TaskSpec, Restored]:
+        """Have these tasks restored in the background, and no others. Hands over those that are ready."""
+        for spec in [each for each in self._restoring if each not in specs]:
+            abandoned = await _cancel(self._restoring.pop(spec))
+            if isinstance(abandoned, Restored):
+                for backend in abandoned.backends.values():
+                    backend.close()
+        for spec in specs:
+            if spec not in self._restoring:
+                self._restoring[spec] = start_task(self._restore(spec))
+        ready = {spec: task.result() for spec, task in self._restoring.items() if task.done()}
+        for spec in ready:
+            del self._restoring[spec]
+        return ready
+
+    async def _restore(self, spec: TaskSpec) -> Restored:
+        # The order matters. Once the offsets are stable, the last owner's transaction is decided, and all
+        # its records are below the high watermarks. The last stable offset might still be before them.
+        committed = await self.member.committed(spec.inputs)
+        ends = await high_watermarks(self.client, spec.changelogs)
+        with ExitStack() as opened:
+            backends = {}
+            for each, end in ends.items():
+                topic = await self.client.metadata.topic(each.topic, timeout_s=self.client.request_timeout_s)
+                backends[each] = opened.enter_context(
+                    closing(self._directory.open(each, topic.topic_id, end))
+                )
+            await restore(self.client, backends, ends, self.environment.metrics)
+            if not any(committed.values()) and any(backend.offset for backend in backends.values()):
+                raise StateError(
+                    f"{spec.changelogs[0]} has state, but its offsets were deleted or have expired",
+                    advice=f"Records would be counted twice. "
+                    f"Start anew: streamctl streams reset {self.environment.options.name}",
+                )
+            starts = await self.member.beginning_offsets(each for each in spec.inputs if not committed[each])
+            offsets = {each: committed[each] or CommittedOffset(starts[each]) for each in spec.inputs}
+            for each, start in offsets.items():
+                await self.member.start_at(each, start.offset)
+            opened.pop_all()
+        return Restored({each.topic: backend for each, backend in backends.items()}, offsets)
+
+    # --- writing ---
+
+    async def write_ahead(self, writes: Iterable[Write]) -> None:
+        """Send results outside a transaction. The next commit waits for them."""
+        self._unacknowledged += [await _send(self._plain, write) for write in writes]
+
+    async def commit(self, commit: Commit) -> list[int]:
+        """Returns the changelog offset behind each change of state, for backends that keep it."""
+        if self._transactional is None:
+            await self.write_ahead(commit.writes)
+        while self._unacknowledged:
+            await self._unacknowledged.pop()
+        if self._transactional is None:
+            await self.member.commit(commit.offsets)
+            return []
+        async with self._transactional.transaction(self.member) as transaction:
+            transaction.commit_offsets(self.member, commit.offsets)
+            state = [await _send(self._transactional, change.as_write()) for change in commit.state]
+            for sent in state + [await _send(self._transactional, write) for write in commit.writes]:
+                await sent  # A record that is refused raises its own error here, not that of the abort.
+        self._consumed |= {
+            each: at.offset for each, at in commit.offsets.items() if each.topic in self._repartition_topics
+        }
+        if self.environment.options.store == "memory":
+            return [0] * len(state)
+        return [(await sent[-1]).offset + 1 for sent in state]
+
+    # --- questions that must not hold processing up ---
+
+    async def probe_ends(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """The high watermarks of those partitions whose leaders answer at once."""
+        admin = Admin(self.client, request_timeout_ms=_PROBE_TIMEOUT_MS)
+        listed = await admin.list_offsets(dict.fromkeys(partitions, "latest"))
+        return {each: answer.offset for each, answer in listed.succeeded.items()}
+
+    async def purge(self) -> None:
+        """Delete the records of repartition topics that were processed. What fails is tried again later."""
+        consumed, self._consumed = self._consumed, {}
+        admin = Admin(self.client, request_timeout_ms=_CLOSE_TIMEOUT_MS)
+        for each, error in (await admin.delete_records(consumed)).failed.items():
+            _logger.info("the processed records of %s were not deleted: %s", each, error)
+            self._consumed.setdefault(each, consumed[each])
+
+    async def _purge_regularly(self) -> None:
+        while True:
+            await self.client.clock.sleep(_PURGE_INTERVAL_S)
+            await self.purge()
+
+
+async def _send(producer: Producer, write: Write) -> Deliveries:
+    return await producer.send_many(
+        write.topic,
+        write.values,
+        keys=write.keys,
+        headers=write.headers,
+        timestamps_ms=write.times,
+        partition=write.partition,
+    )
+
+
+async def _cancel(task: asyncio.Task[Any]) -> object:
+    """Returns the task's result if it had one already."""
+    task.cancel()
+    return (await asyncio.gather(task, return_exceptions=True))[0]

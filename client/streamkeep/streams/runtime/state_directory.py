@@ -1,0 +1,67 @@
+"""Opens the backends of one process, and decides whether files from an earlier run can be used."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from streamkeep.streams.engine.store import Backend, MemoryBackend
+from streamkeep.streams.errors import StateError
+from streamkeep.streams.options import Options
+from streamkeep.streams.runtime.disk_backends import Checkpoint, RocksBackend, SqliteBackend
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.seams.disk import Disk, DiskLock
+
+TOMBSTONE_RETENTION_MS = 7 * 86_400_000
+"""Of changelogs. A store that has been behind for so long may have missed deletions."""
+
+
+class StateDirectory:
+    """Each process locks a numbered directory of its own, so one that hangs never blocks another's files."""
+
+    def __init__(self, options: Options, disk: Disk, now_ms: Callable[[], int]) -> None:
+        self._options = options
+        self._disk = disk
+        self._now_ms = now_ms
+        self._claim: tuple[Path, DiskLock] | None = None
+
+    def open(self, changelog: TopicPartition, topic_id: bytes, end_offset: int) -> Backend:
+        """Raises StateError for files that are damaged or belong to another application."""
+        if self._options.store == "memory":
+            return MemoryBackend()
+        self._claim = self._claim or self._claim_directory()
+        directory = self._claim[0] / changelog.topic / f"{changelog.partition}.{self._options.store}"
+        self._disk.make_directories(directory)
+        kind = SqliteBackend if self._options.store == "sqlite" else RocksBackend
+        backend = kind(directory, Checkpoint(str(changelog), topic_id), self._now_ms)
+        found = backend.checkpoint
+        if found.changelog != str(changelog):
+            backend.close()
+            raise StateError(
+                f"the store in {directory} is a copy of {found.changelog}, not of {changelog}",
+                advice="Remove it, or choose another state_dir.",
+            )
+        if found.topic_id == topic_id and self._can_catch_up(found, end_offset):
+            return backend
+        backend.close()
+        self._disk.remove_tree(directory)
+        return self.open(changelog, topic_id, end_offset)
+
+    def close(self) -> None:
+        if self._claim is not None:
+            self._claim[1].release()
+
+    def _can_catch_up(self, found: Checkpoint, end_offset: int) -> bool:
+        is_behind = 0 < found.offset < end_offset - 1  # The last offset is that of a commit marker.
+        is_old = self._now_ms() - found.written_ms > TOMBSTONE_RETENTION_MS // 2
+        return found.offset <= end_offset and not (is_behind and is_old)
+
+    def _claim_directory(self) -> tuple[Path, DiskLock]:
+        number = 0
+        while True:
+            directory = self._options.state_dir / self._options.name / str(number)
+            self._disk.make_directories(directory)
+            try:
+                return directory, self._disk.lock(directory / "lock")
+            except BlockingIOError:
+                number += 1

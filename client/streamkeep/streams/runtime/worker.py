@@ -1,0 +1,199 @@
+"""The processing thread's side of a session: it feeds the tasks, gives them turns, and commits them."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Coroutine, Mapping
+from contextlib import ExitStack
+from functools import partial
+from threading import Lock
+from typing import Any, ParamSpec, TypeVar
+
+from streamkeep.blocking.portal import PORTAL
+from streamkeep.consumer.holdings import Kind, Notice
+from streamkeep.streams.engine.inputs import Input, Source
+from streamkeep.streams.engine.step import TIMED
+from streamkeep.streams.engine.task import Commit, Task, TaskSpec, find_committed
+from streamkeep.streams.engine.watermarks import Mark
+from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.runtime.member import Polled
+from streamkeep.streams.runtime.session import Session
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import UnknownMemberError
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_TURN_S = 0.05
+"""The longest wait for records, and about the longest time between two polls."""
+_RESTORE_POLL_S = 0.005
+_MAX_HEARTBEAT_MS = 500
+_MAX_POSTPONEMENT_S = 1.0
+_WORK_PER_COMMIT = 9
+"""While there is a backlog, commits take no more than a tenth of the time."""
+
+
+def on_loop(work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Run a coroutine on the SDK's loop and wait for it."""
+    return PORTAL.call(partial(work, *args, **kwargs))
+
+
+class Worker:
+    """`ends` are the offsets at which the source partitions end, or None if the run has no end."""
+
+    def __init__(self, session: Session, ends: Mapping[TopicPartition, int] | None) -> None:
+        self.session = session
+        self.layout = session.deployment.layout
+        self.tasks: dict[TaskSpec, Task] = {}
+        self.inputs: dict[TopicPartition, Input] = {}
+        self.restoring: list[TaskSpec] = []
+        self._ends = ends
+        self._environment = session.environment
+        self._now_s = session.client.clock.monotonic
+        self._assigned: set[TopicPartition] = set()
+        self._tasks_lock = Lock()
+        """Keeps `fetch`, which any thread may call, away from tasks that come and go."""
+        self._timed = {
+            each for step in self.layout.graph.steps if step.role in TIMED for each in step.upstream()
+        }
+        self._turns: deque[Task] = deque()
+        self._is_busy = False
+        self._heartbeat_s = self._commit_due_s = self._busy_commit_due_s = self._now_s()
+
+    def turn(self) -> None:
+        """Fetch, process for a moment, and commit if that is due."""
+        if self.restoring:
+            self._start_restored()
+        wanted = {name for name, each in self.inputs.items() if not each.queue and not self._has_ended(each)}
+        wait_s = 0 if self._is_busy else _RESTORE_POLL_S if self.restoring else _TURN_S
+        polled = on_loop(self.session.member.poll, wanted, wait_s)
+        if polled.notice is not None:
+            self._rebalance(polled.notice)
+            return
+        self._feed(polled)
+        self._process()
+        if self._now_s() >= (self._commit_due_s if self.is_caught_up() else self._busy_commit_due_s):
+            self.commit()
+
+    def commit(self) -> None:
+        """Commit all that the tasks have done, if they have done anything."""
+        began_s, commit = self._now_s(), Commit()
+        for task in self.tasks.values():
+            task.prepare(commit)
+        if not commit.offsets:
+            return
+        for change, offset in zip(commit.state, on_loop(self.session.commit, commit), strict=True):
+            change.backend.write(change.changes, offset)
+        self._environment.metrics.commits += 1
+        now_s = self._now_s()
+        self._commit_due_s = began_s + self._environment.options.commit_interval_ms / 1_000
+        postponed_s = now_s + min(_MAX_POSTPONEMENT_S, _WORK_PER_COMMIT * (now_s - began_s))
+        self._busy_commit_due_s = max(self._commit_due_s, postponed_s)
+
+    def heartbeat(self) -> None:
+        """Have the sources that are read to their ends repeat their marks, if that is due."""
+        idle_after_ms = self._environment.options.idle_after_ms
+        interval_ms = min(_MAX_HEARTBEAT_MS, idle_after_ms // 10) if idle_after_ms else _MAX_HEARTBEAT_MS
+        elapsed_ms = round((self._now_s() - self._heartbeat_s) * 1_000)
+        if elapsed_ms < interval_ms:
+            return
+        self._heartbeat_s += elapsed_ms / 1_000
+        sources = (each for task in self.tasks.values() for each in task.sources)
+        drained = [each for each in sources if each.step in self._timed and not (each.queue or each.has_more)]
+        if self._ends is not None:  # The clock has no say in a run with an end.
+            for source in drained:
+                source.emit_mark(Mark(source.time, idle=self._has_ended(source)))
+        elif drained:
+            # Only the leader can tell silence from a broken connection.
+            # A long pause of this process does not count as silence either.
+            ends = on_loop(self.session.probe_ends, [each.topic_partition for each in drained])
+            for source in drained:
+                if ends.get(source.topic_partition) == source.fetched:
+                    source.note_silence(min(elapsed_ms, 2 * _MAX_HEARTBEAT_MS))
+
+    def is_caught_up(self) -> bool:
+        return not any(each.queue or each.has_more for each in self.inputs.values())
+
+    def fetch(self, topic: str, key: bytes) -> bytes | None:
+        with self._tasks_lock:
+            return find_committed(self._environment, self.tasks.values(), topic, key)
+
+    def close(self) -> None:
+        """Drop all tasks without committing."""
+        self.restoring = []
+        self._keep_tasks(())
+
+    def _feed(self, polled: Polled) -> None:
+        ends = self._ends or {}
+        for batch in polled.batches:
+            end = ends.get(batch.topic_partition, batch.next_offset)
+            if wanted := (batch if batch.next_offset <= end else batch.split(end)[0]):
+                self.inputs[batch.topic_partition].add(wanted)
+        behind = 0
+        for name, each in self.inputs.items():
+            position, lag = polled.positions.get(name, (each.fetched, None))
+            each.fetched = max(each.fetched, min(position, ends.get(name, position)))
+            each.has_more = each.fetched < ends[name] if name in ends else lag != 0
+            if isinstance(each, Source):
+                behind += max(0, ends.get(name, position + (lag or 0)) - each.position)
+        self._environment.metrics.lag = behind
+
+    def _process(self) -> None:
+        """One batch of each task in turn. The next call goes on with the task that is next."""
+        deadline_s, waiting = self._now_s() + _TURN_S, 0
+        while waiting < len(self._turns) and self._now_s() < deadline_s:
+            waiting = 0 if self._turns[0].step() else waiting + 1
+            self._turns.rotate()
+        self._is_busy = waiting < len(self._turns)
+        if self._environment.options.guarantee == "at_least_once":
+            results = [write for task in self.tasks.values() for write in task.take_results()]
+            if results:
+                on_loop(self.session.write_ahead, results)
+
+    def _has_ended(self, each: Input) -> bool:
+        end = (self._ends or {}).get(each.topic_partition)
+        return end is not None and each.fetched >= end
+
+    def _rebalance(self, notice: Notice) -> None:
+        """A task runs while this process has all its partitions. The other tasks are not disturbed."""
+        if notice.kind is Kind.LOST:
+            raise UnknownMemberError("the group has given this process's tasks to others")
+        if notice.kind is Kind.REVOKED:
+            self.commit()
+            self._assigned.difference_update(notice.partitions)
+        else:
+            self._assigned.update(notice.partitions)
+        for topic, number in self._assigned:
+            if number >= self.layout.topic_partitions[topic]:
+                raise TopologyError(
+                    f"topic '{topic}' has got more partitions",
+                    advice="Start all processes of the application again.",
+                )
+        owned = [spec for spec in self.layout.tasks if self._assigned.issuperset(spec.inputs)]
+        self.restoring = [spec for spec in owned if spec not in self.tasks]
+        self._keep_tasks(owned)
+        self._start_restored()
+        on_loop(self.session.member.heard)
+
+    def _start_restored(self) -> None:
+        ready = on_loop(self.session.restore_only, self.restoring)
+        with ExitStack() as unowned:
+            for backend in (each for restored in ready.values() for each in restored.backends.values()):
+                unowned.callback(backend.close)
+            started = {spec: Task(spec, self._environment, *restored) for spec, restored in ready.items()}
+            unowned.pop_all()
+        if started:
+            self.restoring = [spec for spec in self.restoring if spec not in started]
+            self._set_tasks(self.tasks | started)
+
+    def _keep_tasks(self, specs: Collection[TaskSpec]) -> None:
+        self._set_tasks({spec: task for spec, task in self.tasks.items() if spec in specs})
+
+    def _set_tasks(self, tasks: dict[TaskSpec, Task]) -> None:
+        with self._tasks_lock:
+            before, self.tasks = self.tasks, tasks
+        for spec in before.keys() - tasks.keys():
+            before[spec].close()
+        self.inputs = {each.topic_partition: each for task in tasks.values() for each in task.inputs}
+        self._turns = deque(tasks.values())
+        self._environment.metrics.tasks, self._environment.metrics.restoring = len(tasks), len(self.restoring)

@@ -1,0 +1,1 @@
+"""From the steps that a program declares to tasks and topics. Pure."""

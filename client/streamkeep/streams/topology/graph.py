@@ -1,0 +1,87 @@
+"""The steps of one application, as the program has declared them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from streamkeep.streams.codecs import Codec
+from streamkeep.streams.engine.joins import Fetch
+from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.options import internal_topic
+from streamkeep_common.topics import check_topic_name
+
+
+class Graph:
+    """`steps` has each step after its inputs."""
+
+    def __init__(self, app: str) -> None:
+        self.app = app
+        self.steps: list[Step] = []
+        self.global_topics: dict[str, None] = {}
+        self.fetch: Fetch | None = None
+        """Reads committed state while the application runs or is tested."""
+
+    def add(self, step: Step) -> Step:
+        """Add a step. A stateful one gets its changelog. Raises TopologyError if its name is taken."""
+        if any(each not in self.steps for each in step.inputs):
+            raise TopologyError(f"step '{step.label}' has an input from another App", advice="Use one App.")
+        if step.role is Role.SOURCE and any(
+            each.role is Role.SOURCE and each.topic == step.topic for each in self.steps
+        ):
+            raise TopologyError(
+                f"topic '{step.topic}' is read twice",
+                advice="Keep the first stream or table in a variable: any number of steps can follow it.",
+            )
+        if step.role in STATEFUL:
+            if any(each.role in STATEFUL and each.name == step.name for each in self.steps):
+                raise TopologyError(
+                    f"two steps are named '{step.name}'", advice="Give the newer one a name=."
+                )
+            step = replace(step, topic=internal_topic(self.app, step.name, "state"))
+        if step.topic or step.role in (Role.SOURCE, Role.SINK):
+            check_topic_name(step.topic)
+        self.steps.append(step)
+        return step
+
+    def stateless(
+        self, source: Step, action: str, operator: Callable[..., Any], config: Any, **changes: Any
+    ) -> Step:
+        """Add a step that has the name and codecs of its input, unless `changes` say otherwise."""
+        step = Step(
+            Role.STATELESS, action, source.name, (source,), source.key, source.value, operator, config
+        )
+        return self.add(replace(step, **changes))
+
+    def stateful(
+        self,
+        role: Role,
+        action: str,
+        inputs: tuple[Step, ...],
+        operator: Callable[..., Any],
+        config: Any,
+        *,
+        name: str,
+        value: Codec,
+        traits: tuple[str, ...] = (),
+    ) -> Step:
+        """Add a step that is named after its inputs and its action, unless the user has named it."""
+        left, *others = inputs
+        for other in others:
+            check_same_keys(left.name, left.key, other.name, other.key)
+        name = name or ".".join([left.name, action, *(other.name for other in others)])
+        is_table = role in (Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN)
+        return self.add(
+            Step(role, action, name, inputs, left.key, value, operator, config, "", traits, is_table)
+        )
+
+
+def check_same_keys(left: str, left_key: Codec, right: str, right_key: Codec) -> None:
+    """Raises TopologyError unless equal keys of both sides have equal bytes."""
+    if left_key.name != right_key.name and {left_key.name, right_key.name} != {"str", "bytes"}:
+        raise TopologyError(
+            f"the keys of '{left}' are {left_key.name}, and those of '{right}' are {right_key.name}",
+            advice="Give both sides the same key=.",
+        )

@@ -1,0 +1,109 @@
+"""Fits a planned graph to the topics of a cluster: how many partitions everything has, and the tasks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from graphlib import CycleError, TopologicalSorter
+
+from streamkeep.streams.engine.step import READING, STATEFUL, TIMED, Role, Step
+from streamkeep.streams.engine.task import TaskSpec
+from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.topology.graph import Graph
+
+
+class Layout:
+    """`existing` has the partition counts of the topics that exist. Raises TopologyError."""
+
+    def __init__(self, graph: Graph, existing: Mapping[str, int]) -> None:
+        self.graph = graph
+        self.external = external_topics(graph)
+        """The source topics that the application does not write itself."""
+        self.topic_partitions = dict(existing)
+        """Also of the topics that are still to be created."""
+        self.partitions: dict[Step, int] = {}
+        """How many tasks run each step."""
+        self._check_sources_exist()
+        default = max((existing[topic] for topic in self.external), default=1)
+        for topics in _united(_read_by(step) for step in graph.steps if step.role in STATEFUL | READING):
+            self._copartition(topics, default)
+        for step in graph.steps:
+            self._size(step)
+        self.tied = _united(map(_read_by, graph.steps))
+        """The input topics of each sub-topology."""
+        self.tasks = [spec for topics in self.tied for spec in self._tasks(topics)]
+
+    def finishing_order(self) -> list[Step]:
+        """The steps that wait for time, in the order in which they end."""
+        return [step for step in self.in_flow_order() if step.role in TIMED]
+
+    def in_flow_order(self) -> list[Step]:
+        """Each step after those that feed it, also through the user's topics."""
+        steps = self.graph.steps
+        feeding = {step: list(step.inputs) for step in steps}
+        for step in steps:
+            if step.role is Role.SOURCE:
+                feeding[step] += [
+                    each for each in steps if each.role is Role.SINK and each.topic == step.topic
+                ]
+        with suppress(CycleError):  # A loop has no such order, and keeps the order of declaration.
+            steps = list(TopologicalSorter(feeding).static_order())
+        return steps
+
+    def _check_sources_exist(self) -> None:
+        written = {step.topic for step in self.graph.steps if step.role is Role.SINK}
+        for topic in [*self.external, *self.graph.global_topics]:
+            if topic not in self.topic_partitions and topic not in written:
+                raise TopologyError(
+                    f"application '{self.graph.app}' reads topic '{topic}', which does not exist",
+                    advice=f"Create it: streamctl topic create {topic}",
+                )
+
+    def _copartition(self, topics: list[str], default: int) -> None:
+        known = {topic: self.topic_partitions[topic] for topic in topics if topic in self.topic_partitions}
+        count = max(known.values(), default=default)
+        if len(set(known.values())) > 1:
+            counts = ", ".join(f"'{topic}' has {each}" for topic, each in known.items())
+            smallest = min(known, key=known.__getitem__)
+            raise TopologyError(
+                f"topics that are joined need equally many partitions, but {counts}",
+                advice="Put a key_by before the join, read the table with everywhere=True, or, while the "
+                f"topic is still empty: streamctl topic add-partitions {smallest} {count}",
+            )
+        self.topic_partitions |= dict.fromkeys(topics, count)
+
+    def _size(self, step: Step) -> None:
+        count = self.partitions[step] = max(self.topic_partitions[topic] for topic in _read_by(step))
+        if step.topic:
+            self.topic_partitions.setdefault(step.topic, count)
+        if step.role in STATEFUL and self.topic_partitions[step.topic] != count:
+            raise TopologyError(
+                f"the state of step '{step.name}' has {self.topic_partitions[step.topic]} partitions, "
+                f"but its input now has {count}, so keys have moved",
+                advice=f"Drop the state and start anew: streamctl streams reset {self.graph.app}",
+            )
+
+    def _tasks(self, topics: list[str]) -> list[TaskSpec]:
+        steps = [step for step in self.graph.steps if not _read_by(step).isdisjoint(topics)]
+        return [
+            TaskSpec(tuple(step for step in steps if number < self.partitions[step]), number)
+            for number in range(max(self.partitions[step] for step in steps))
+        ]
+
+
+def external_topics(graph: Graph) -> list[str]:
+    written = {step.topic for step in graph.steps if step.role is Role.SINK}
+    return [step.topic for step in graph.steps if step.role is Role.SOURCE and step.topic not in written]
+
+
+def _read_by(step: Step) -> set[str]:
+    return {each.topic for each in step.upstream(within_task=True) if each.role in READING}
+
+
+def _united(sets: Iterable[set[str]]) -> list[list[str]]:
+    """The sets, with all that overlap made one."""
+    groups: list[set[str]] = []
+    for each in sets:
+        touched = [group for group in groups if group & each]
+        groups = [group for group in groups if not group & each] + [each.union(*touched)]
+    return sorted(map(sorted, groups))

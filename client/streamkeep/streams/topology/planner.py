@@ -1,0 +1,114 @@
+"""Adds what the declared steps need: repartition topics, partial aggregation, and buffers that order."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from streamkeep.streams.engine.inputs import Receiver
+from streamkeep.streams.engine.ordering import InOrder
+from streamkeep.streams.engine.reducers import Aggregation
+from streamkeep.streams.engine.repartition import CombiningSender, Repartition, Sender
+from streamkeep.streams.engine.step import STATEFUL, TIMED, Role, Step
+from streamkeep.streams.errors import TopologyError
+from streamkeep.streams.options import internal_topic
+from streamkeep.streams.topology.graph import Graph
+
+_KEEPS_ORDER = frozenset({Role.STATELESS, Role.REKEY, Role.TABLE, Role.LOOKUP})
+
+
+def plan(declared: Graph) -> Graph:
+    """The graph that runs. Raises TopologyError."""
+    if not declared.steps:
+        raise TopologyError(
+            f"application '{declared.app}' reads no topic", advice="Begin with app.stream(...)."
+        )
+    planner = _Planner(declared)
+    for step in declared.steps:
+        planner.add(step)
+    return planner.graph
+
+
+class _Planner:
+    def __init__(self, declared: Graph) -> None:
+        self.graph = Graph(declared.app)
+        self.graph.global_topics = declared.global_topics
+        steps = declared.steps
+        self._planned: dict[Step, Step] = {}
+        self._needs_time = {each for step in steps if step.role in TIMED for each in step.upstream()}
+        self._has_late_output = {step.inputs[0] for step in steps if step.role is Role.LATE}
+        self._looked_up = {_table_behind(step.inputs[1]) for step in steps if step.role is Role.LOOKUP}
+
+    def add(self, step: Step) -> None:
+        inputs = tuple(self._planned[each] for each in step.inputs)
+        config = step.config
+        if step.role is Role.AGGREGATE and step in self._looked_up:
+            inputs, config = (self._ordered(step, inputs[0]),), replace(config, emits_every_update=True)
+        elif step.role is Role.WINDOW and config.window.kind == "session":
+            inputs = (self._ordered(step, inputs[0]),)
+        elif step.role is Role.LOOKUP:
+            inputs = (self._behind_table(step, *inputs), inputs[1])
+        elif step.role in STATEFUL:
+            names = [step.name] if len(inputs) == 1 else [f"{step.name}.left", f"{step.name}.right"]
+            inputs = tuple(self._keyed(step, each, name) for each, name in zip(inputs, names, strict=True))
+        self._planned[step] = self.graph.add(replace(step, inputs=inputs, config=config))
+
+    def _keyed(self, step: Step, source: Step, name: str) -> Step:
+        """`source`, through a repartition topic if its keys may be in the wrong partitions."""
+        if all(each.role is not Role.REKEY for each in source.upstream(within_task=True)):
+            return source
+        aggregation = step.config if isinstance(step.config, Aggregation) else None
+        sender = self.graph.stateless(
+            source,
+            "combine" if self._combines(step) else "repartition",
+            CombiningSender if self._combines(step) else Sender,
+            Repartition(step in self._needs_time, aggregation),
+            role=Role.SEND,
+            name=name,
+            topic=internal_topic(self.graph.app, name, "keyed"),
+        )
+        receiver = replace(sender, role=Role.RECEIVE, action="read", inputs=(sender,), operator=Receiver)
+        return self.graph.add(receiver)
+
+    def _combines(self, step: Step) -> bool:
+        """A late output needs the records themselves, and so does a table that is looked up by time."""
+        config = step.config
+        return (
+            isinstance(config, Aggregation)
+            and config.reducer.can_merge
+            and (config.window is None or config.window.kind == "fixed")
+            and step not in self._has_late_output | self._looked_up
+        )
+
+    def _ordered(self, step: Step, source: Step) -> Step:
+        name = f"{step.name}.ordered"
+        source = earlier = self._keyed(step, source, name)
+        while earlier.role in _KEEPS_ORDER:
+            earlier = earlier.inputs[0]
+        return source if earlier.role in (Role.SOURCE, Role.ORDER) else self._buffer(name, source)
+
+    def _behind_table(self, step: Step, stream: Step, table: Step) -> Step:
+        """A task reads a table's topic ahead of the stream. For a computed table the stream has to wait."""
+        stream = self._keyed(step, stream, step.name)
+        feeding = set(table.upstream())
+        is_read = all(each.is_table for each in feeding)
+        if is_read and feeding.isdisjoint(stream.upstream(within_task=True)):
+            return stream
+        if not is_read and _table_behind(table).role is Role.TABLE_JOIN:
+            raise TopologyError(
+                f"step '{step.name}' joins a stream with a join of aggregated tables, "
+                "which has no order in time",
+                advice="Join the stream with one of the tables, and the result with the other.",
+            )
+        return self._buffer(f"{step.name}.waiting", stream, table)
+
+    def _buffer(self, name: str, *inputs: Step) -> Step:
+        return self.graph.stateful(
+            Role.ORDER, "in_order", inputs, InOrder, None, name=name, value=inputs[0].value
+        )
+
+
+def _table_behind(step: Step) -> Step:
+    """The stateful step from which a mapped or filtered table comes."""
+    while step.role is Role.STATELESS:
+        step = step.inputs[0]
+    return step

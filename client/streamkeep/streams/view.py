@@ -1,0 +1,65 @@
+"""A topic as a read-only dict, for any program."""
+
+from __future__ import annotations
+
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
+from typing import TypeVar
+
+from streamkeep.blocking.client import Bootstrap, on_loop
+from streamkeep.blocking.handle import Handle
+from streamkeep.streams.codecs import Format, codec_of, key_codec
+from streamkeep.streams.runtime.loading import TopicCopy
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class View(Handle, Mapping[K, V]):
+    """The latest committed value of each key of a topic, in memory and updated in the background.
+
+    `bootstrap` names coordinators or is a `streamkeep.blocking.Client`. The constructor returns when the
+    topic is loaded. Reads never wait, and any thread may make them; they raise if the topic can no longer
+    be followed. Partitions that are added later are not seen. Use it with `with`, or `close` it.
+    """
+
+    def __init__(self, bootstrap: Bootstrap, topic: str, *, key: Format[K], value: Format[V]) -> None:
+        self._key, self._value = key_codec(key), codec_of(value)
+        self._copy = TopicCopy(on_loop(bootstrap), topic)
+        super().__init__(self._copy)
+        try:
+            self._call(self._copy.start)
+        except BaseException:
+            self.close()
+            raise
+
+    def __getitem__(self, key: K) -> V:
+        data = self._rows().get(self._key.encode(key))
+        if data is None:
+            raise KeyError(key)
+        value: V = self._value.decode(data)
+        return value
+
+    def __iter__(self) -> Iterator[K]:
+        return map(self._key.decode, self._rows().copy())
+
+    def __len__(self) -> int:
+        return len(self._rows())
+
+    def items(self) -> ItemsView[K, V]:
+        """A snapshot, which later updates and deletions leave alone."""
+        return self._snapshot().items()
+
+    def values(self) -> ValuesView[V]:
+        """A snapshot, like `items`."""
+        return self._snapshot().values()
+
+    def close(self) -> None:
+        """Stop following the topic. The values stay as they are."""
+        self._leave(self._copy.close)
+
+    def _snapshot(self) -> dict[K, V]:
+        return {self._key.decode(key): self._value.decode(data) for key, data in self._rows().copy().items()}
+
+    def _rows(self) -> dict[bytes, bytes]:
+        self._copy.check()
+        return self._copy.rows

@@ -1,0 +1,124 @@
+"""`make bench-streams`: one job in Streamkeep, Bytewax, Quix Streams and Faust, in records a CPU second.
+
+The job decodes flights from JSON, keeps those more than 15 minutes late, and counts them by carrier and hour.
+The records are keyed by carrier, in one partition. Each measurement is a process of its own, rounds are
+interleaved, and the best counts. The brokers' processor time is counted for nobody.
+"""
+
+import argparse
+import json
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+from streamkeep.testing import Cluster
+from tests.bench.peers.kafka import Kafka
+from tests.streams.flights import load
+
+HERE = Path(__file__).parent
+WORK = HERE.parents[2] / ".bench"
+PEERS = [
+    "bytewax==0.21.1",
+    "quixstreams==3.28.*",
+    "faust-streaming==0.15.3",
+    "aiokafka<0.15",
+    "msgspec",
+    "orjson",
+]
+OURS = [
+    "memory",
+    "memory-key_by",
+    "at_least_once",
+    "exactly_once",
+    "at_least_once-key_by",
+    "exactly_once-key_by",
+]
+RATIOS = [
+    ("memory", "bytewax-msgspec"),
+    ("memory", "bytewax-orjson"),
+    ("memory-key_by", "bytewax-msgspec"),
+    ("at_least_once", "quix"),
+    ("at_least_once", "faust"),
+    ("exactly_once", "at_least_once"),
+]
+
+
+def install_peers():
+    """The Python that has them."""
+    python = WORK / "streams-venv" / "bin" / "python"
+    if not python.exists():
+        subprocess.run([sys.executable, "-m", "venv", "--without-pip", python.parents[1]], check=True)
+    subprocess.run(
+        [sys.executable, "-m", "uv", "pip", "install", "-q", "--no-cache", "--python", python, *PEERS],
+        check=True,
+    )
+    return python
+
+
+def write_flights(path, file):
+    """One line for each record: time, key and value. Returns how many windows the job must find."""
+    flights = load(path)
+    file.write_text(
+        "".join(
+            f"{time} {row['carrier']} {json.dumps(row, separators=(',', ':'))}\n" for time, row in flights
+        )
+    )
+    windows = len(
+        {(row["carrier"], time // 3_600_000) for time, row in flights if (row["dep_delay"] or 0) > 15}
+    )
+    print(f"{len(flights):,} flights, {windows:,} windows")
+    return windows
+
+
+def drive(command, mode):
+    done = subprocess.run([*command, mode], stdout=subprocess.PIPE, check=True, timeout=600)
+    return json.loads(done.stdout.splitlines()[-1])
+
+
+def measure(drivers, rounds, windows):
+    best = dict.fromkeys(drivers, 0)
+    for _ in range(rounds):
+        for mode, command in drivers.items():
+            figures = drive(command, mode)
+            assert figures.get("windows", windows) == windows, f"{mode} has a wrong result: {figures}"
+            best[mode] = max(best[mode], figures["rate"])
+    for mode, rate in best.items():
+        print(f"{mode:24} {rate:12,.0f} records a CPU second")
+    for one, other in RATIOS:
+        if other in best:
+            print(f"{one} / {other}: {best[one] / best[other]:.2f}")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--file")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--peers", choices=["all", "none"], default="all")
+    arguments = parser.parse_args()
+    with ExitStack() as stack:
+        file = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "flights"
+        windows = write_flights(arguments.file, file)
+        ours = [
+            sys.executable,
+            HERE / "drive_streamkeep.py",
+            file,
+            stack.enter_context(Cluster(processes=True)).bootstrap,
+        ]
+        drive(ours, "produce")
+        drivers = dict.fromkeys(OURS, ours)
+        if arguments.peers == "all":
+            kafka = Kafka(WORK)
+            kafka.get()
+            theirs = [install_peers(), HERE / "drive_peers.py", file, kafka.bootstrap]
+            stack.callback(kafka.stop)
+            kafka.start()
+            drive(theirs, "produce")
+            drivers |= dict.fromkeys(["bytewax-msgspec", "bytewax-orjson", "quix", "faust"], theirs)
+        measure(drivers, arguments.rounds, windows)
+        print(f"from `run` until 1,000,000 keys are restored: {drive(ours, 'restore')['seconds']:.2f} s")
+
+
+if __name__ == "__main__":
+    main()
