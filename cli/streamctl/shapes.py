@@ -257,6 +257,10 @@ SHAPES: Mapping[str, Shape] = {
     },
     "group members": [_GROUP_MEMBER],
     "group lag": _GROUP_LAG,
+    "streams run": dict.fromkeys(("read", "written", "late", "failed", "future"), "number"),
+    "streams show": {"app": "text", "topology": "text"},
+    "streams lag": _GROUP_LAG,
+    "streams reset": ["text"],
     "group explain": {
         "group": "text",
         "lag": "number",

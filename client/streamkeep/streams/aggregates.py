@@ -34,6 +34,7 @@ class Aggregate(Generic[V_contra]):
 
 def count(of: Callable[[V], object] | None = None) -> Aggregate[V]:
     """The number of records, or of those for which `of` gives a value."""
+    of = of or (lambda _: True)
     return Aggregate("count", of, lambda inputs, _: len(inputs), operator.add, _or_zero, lambda _: int)
 
 

@@ -103,7 +103,8 @@ def compare(cluster, name, frame):
     late = sorted(int(each.value) for each in cluster.records(f"{name}-late"))
     assert late == list(frame[frame.late].id)
     print(
-        f"{name}: {len(months)} carrier-months, {len(hours):,} carrier-hours and {len(late):,} late flights equal pandas"
+        f"{name}: {len(months)} carrier-months, {len(hours):,} carrier-hours "
+        f"and {len(late):,} late flights equal pandas"
     )
 
 

@@ -11,6 +11,7 @@ from typing import Any, get_origin
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.engine.columns import Columns, picker
 from streamkeep.streams.windows import WindowSpec
+from streamkeep.streams.errors import ProcessingError
 
 Fail = Callable[[Columns, int, Exception], None]
 
@@ -85,7 +86,10 @@ class FoldReducer(Reducer):
 
     def merge(self, state: Any, other: Any) -> Any:
         assert self._merge is not None, "the planner merges only what can be merged"
-        return self._merge(self._start() if state is None else state, other)
+        try:
+            return self._merge(self._start() if state is None else state, other)
+        except Exception as error:
+            raise _merge_failure(error) from error
 
 
 class AggReducer(Reducer):
@@ -122,13 +126,23 @@ class AggReducer(Reducer):
     def merge(self, state: Any, other: Any) -> Any:
         if state is None:
             return other
-        return tuple(
-            right if left is None else left if right is None else each.merge(left, right)
-            for each, left, right in zip(self._aggregates, state, other, strict=True)
-        )
+        try:
+            return tuple(
+                right if left is None else left if right is None else each.merge(left, right)
+                for each, left, right in zip(self._aggregates, state, other, strict=True)
+            )
+        except TypeError as error:
+            raise _merge_failure(error) from error
 
     def result(self, state: Any) -> dict[str, Any]:
         return {name: result(state[position]) for name, result, position in self._results}
+
+
+def _merge_failure(error: Exception) -> ProcessingError:
+    return ProcessingError(
+        f"two states cannot be merged: {type(error).__name__}: {error}",
+        advice="A state stands for many records and is never skipped. Fix the program, or reset the step.",
+    )
 
 
 def _summarize(aggregate: Aggregate[Any], values: Sequence[Any], times: Sequence[int]) -> Any:

@@ -11,6 +11,7 @@ from streamkeep.streams.engine.step import STATEFUL, Role, Step
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.topology.describe import as_mermaid, as_text
 from streamkeep.streams.topology.layout import Layout
+from streamkeep.streams.topology.planner import table_behind
 
 VERSION = 1
 """Of this record and of the formats of the internal topics."""
@@ -19,6 +20,8 @@ VERSION = 1
 class InternalTopic(Struct):
     step: str
     traits: list[str]
+    copies: list[str]
+    """The changelogs of the tables of which a join keeps its own copy."""
 
 
 class About(Struct):
@@ -45,7 +48,7 @@ def about(layout: Layout) -> About:
         sorted(step.topic for step in steps if step.role is Role.SOURCE),
         sorted({step.topic for step in steps if step.role is Role.SINK}),
         {
-            step.topic: InternalTopic(step.name, _traits(step))
+            step.topic: InternalTopic(step.name, _traits(step), _copies(step))
             for step in steps
             if step.role in STATEFUL | {Role.RECEIVE}
         },
@@ -78,10 +81,30 @@ def check_compatible(app: str, stored: About, current: About) -> None:
             f"`streamctl streams reset {app} --step {' --step '.join(problems)}` drops {dropped}. "
             "Without --step it drops all state, and the inputs are read again from the beginning.",
         )
+    _check_new_joins(app, stored, current)
+
+
+def _check_new_joins(app: str, stored: About, current: About) -> None:
+    for topic, new in current.internal.items():
+        copied = stored.internal[topic].copies if topic in stored.internal else []
+        for table in new.copies:
+            if table in stored.internal and table not in copied:
+                raise TopologyError(
+                    f"the new join '{new.step}' would miss the rows that '{stored.internal[table].step}' "
+                    "already has",
+                    advice=f"Join a table with everywhere=True, or start anew: streamctl streams reset {app}",
+                )
+
+
+def _copies(step: Step) -> list[str]:
+    is_join = step.role in (Role.LOOKUP, Role.TABLE_JOIN)
+    return [table_behind(each).topic for each in step.inputs if is_join and each.is_table]
 
 
 def _traits(step: Step) -> list[str]:
     traits = [f"action {step.action}", f"keys as {step.key.name}", *step.traits]
+    is_rekeyed = any(each.role is Role.REKEY for each in step.upstream())
+    traits.append("keys from key_by" if is_rekeyed else "the keys of its source")
     if step.key.fields:
         traits.append(f"key fields {', '.join(step.key.fields)}")
     if step.role not in (Role.AGGREGATE, Role.WINDOW, Role.PROCESS):  # The others store their input.

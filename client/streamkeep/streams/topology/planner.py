@@ -36,7 +36,7 @@ class _Planner:
         self._planned: dict[Step, Step] = {}
         self._needs_time = {each for step in steps if step.role in TIMED for each in step.upstream()}
         self._has_late_output = {step.inputs[0] for step in steps if step.role is Role.LATE}
-        self._looked_up = {_table_behind(step.inputs[1]) for step in steps if step.role is Role.LOOKUP}
+        self._looked_up = {table_behind(step.inputs[1]) for step in steps if step.role is Role.LOOKUP}
 
     def add(self, step: Step) -> None:
         inputs = tuple(self._planned[each] for each in step.inputs)
@@ -93,7 +93,7 @@ class _Planner:
         is_read = all(each.is_table for each in feeding)
         if is_read and feeding.isdisjoint(stream.upstream(within_task=True)):
             return stream
-        if not is_read and _table_behind(table).role is Role.TABLE_JOIN:
+        if not is_read and table_behind(table).role is Role.TABLE_JOIN:
             raise TopologyError(
                 f"step '{step.name}' joins a stream with a join of aggregated tables, "
                 "which has no order in time",
@@ -107,7 +107,7 @@ class _Planner:
         )
 
 
-def _table_behind(step: Step) -> Step:
+def table_behind(step: Step) -> Step:
     """The stateful step from which a mapped or filtered table comes."""
     while step.role is Role.STATELESS:
         step = step.inputs[0]

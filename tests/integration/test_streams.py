@@ -1,0 +1,197 @@
+"""Applications against a cluster in this process: restarts, rebalances, idleness and refusals."""
+
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+
+from streamkeep.blocking import Admin, Producer
+from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError, TransactionAbortedError
+from streamkeep.streams import App, ProcessingError, StateError, TopologyError, View, tumbling
+from streamkeep.streams.runtime.session import Session
+from streamkeep.testing import Cluster
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def topic(cluster):
+    """Also the name of the test's application."""
+    return cluster.topic(partitions=2, settings={"retention_ms": -1})
+
+
+def send(cluster, topic, words, **options):
+    with Producer(cluster.bootstrap) as producer:
+        producer.send_many(topic, words.encode().split(), **options)
+
+
+def counting(topic, key=str, name="", **options):
+    app = App(topic, **options)
+    app.stream(topic, value=str).key_by(key).count(name=name).to(f"{topic}-out")
+    return app
+
+
+def counts(cluster, topic):
+    with View(cluster.bootstrap, f"{topic}-out", key=str, value=int) as view:
+        return dict(view)
+
+
+def until(condition):
+    deadline_s = time.perf_counter() + 60
+    while not condition():
+        assert time.perf_counter() < deadline_s
+        time.sleep(0.05)
+
+
+@contextmanager
+def running(cluster, app):
+    with ThreadPoolExecutor(1) as thread:
+        run = thread.submit(app.run, cluster.bootstrap)
+        try:
+            until(lambda: app.metrics().tasks or run.done())
+            yield app
+        finally:
+            app.stop()
+            run.result()
+
+
+@pytest.mark.parametrize(("store", "restored"), [("memory", 2), ("sqlite", 0), ("rocksdb", 0)])
+def test_a_second_run_goes_on_from_the_first(cluster, topic, tmp_path, store, restored):
+    app = counting(topic, store=store, state_dir=tmp_path)
+    for words in ("a b a", "a c"):
+        send(cluster, topic, words)
+        metrics = app.run(cluster.bootstrap, until="end")
+    assert (counts(cluster, topic), metrics.read, metrics.restored) == ({"a": 3, "b": 1, "c": 1}, 2, restored)
+    assert cluster.records(f"{topic}.{topic}.count.keyed") == []
+
+
+def test_tasks_move_with_their_state_and_nobody_starts_over(cluster, topic, caplog):
+    def count_once_more(times):
+        send(cluster, topic, "a b c d", partition=times % 2)
+        until(lambda: dict(view) == dict.fromkeys("abcd", times))
+
+    with (
+        running(cluster, counting(topic)) as one,
+        View(cluster.bootstrap, f"{topic}-out", key=str, value=int) as view,
+    ):
+        count_once_more(1)
+        with running(cluster, counting(topic)) as other:
+            until(lambda: (one.metrics().tasks, other.metrics().tasks) == (2, 2))
+            count_once_more(2)
+            assert one.metrics().restored == 0
+        count_once_more(3)
+    assert "last commit" not in caplog.text
+
+
+def test_a_task_runs_while_another_is_restored(cluster, topic):
+    app = App(topic)
+    table = app.stream(topic, key=str).count()
+    app.run(cluster.bootstrap, until="end")
+    for partition, key in enumerate((b"a", b"b")):
+        send(cluster, topic, "x", keys=[key], partition=partition)
+    with Producer(cluster.bootstrap, transactional_id=topic) as predecessor:
+        transaction = predecessor.begin_transaction()
+        transaction.send(f"{topic}.{topic}.count.state", b"99", key=b"b", partition=1)
+        predecessor.flush()
+        with running(cluster, app):
+            until(lambda: table.get("a") == 1)
+            assert app.metrics().restoring == 1
+            transaction.abort()
+            until(lambda: table.get("b") == 1)
+
+
+def test_the_last_window_closes_although_a_partition_has_no_records(cluster, topic):
+    app = App(topic, idle_after="200ms")
+    app.stream(topic, value=str).key_by(str).window(tumbling("100ms")).count().to(f"{topic}-out")
+    with running(cluster, app):
+        send(cluster, topic, "a a", timestamps_ms=[1, 2], partition=0)
+        (record,) = cluster.wait_for_records(f"{topic}-out", 1)
+    assert json.loads(record.value) == {"start_ms": 0, "end_ms": 100, "value": 2}
+
+
+def test_a_run_ends_behind_its_own_topics_and_closes_windows_that_end_in_the_future(cluster, topic):
+    names = cluster.topic()
+    send(cluster, names, "ann", keys=[b"a"])
+    send(cluster, topic, "a b a")
+    app = App(topic)
+    table = app.table(names, key=str, value=str, everywhere=True)
+    app.stream(f"{topic}-named").window(tumbling("36500d")).count().map(lambda each: each.value).to(
+        f"{topic}-out"
+    )
+    app.stream(topic, value=str).join(table, lambda _, name: name, on=str).key_by(str).to(f"{topic}-named")
+    app.run(cluster.bootstrap, until="end")
+    assert counts(cluster, topic) == {"ann": 2}
+
+
+@pytest.mark.parametrize(("guarantee", "copies"), [("exactly_once", 1), ("at_least_once", 2)])
+@pytest.mark.parametrize("build", [lambda stream: stream.count(), lambda stream: stream])
+def test_a_failed_commit_repeats_at_most_results(cluster, topic, monkeypatch, *, guarantee, copies, build):
+    async def fail_once(session, _commit):
+        monkeypatch.undo()
+        await session._plain.flush()
+        raise TransactionAbortedError("staged")
+
+    monkeypatch.setattr(Session, "commit", fail_once)
+    send(cluster, topic, "1", keys=[b"k"])
+    app = App(topic, guarantee=guarantee)
+    build(app.stream(topic)).to(f"{topic}-out")
+    app.run(cluster.bootstrap, until="end")
+    assert [each.value for each in cluster.records(f"{topic}-out")] == [b"1"] * copies
+
+
+def test_a_record_that_stops_the_application_is_there_for_the_next_run(cluster, topic):
+    send(cluster, topic, "1 x 1", partition=0)
+    with pytest.raises(ProcessingError, match="at offset 1"):
+        counting(topic, lambda word: str(int(word))).run(cluster.bootstrap, until="end")
+    counting(topic, lambda word: str(int(word)), errors=f"{topic}-dead").run(cluster.bootstrap, until="end")
+    assert (counts(cluster, topic), [each.value for each in cluster.records(f"{topic}-dead")]) == (
+        {"1": 2},
+        [b"x"],
+    )
+
+
+def test_a_result_that_the_broker_refuses_stops_the_application(cluster, topic):
+    app = App(topic)
+    stream = app.stream(topic)
+    stream.count()
+    stream.to(cluster.topic(settings={"timestamp_before_max_ms": "1h"}))
+    send(cluster, topic, "a", keys=[b"k"], timestamps_ms=1)
+    with pytest.raises(StreamkeepError, match="timestamp"):
+        app.run(cluster.bootstrap, until="end")
+
+
+def test_another_program_cannot_take_the_name(cluster, topic):
+    twin, stranger = App(topic), App(topic)
+    twin.stream(topic, value=str).key_by(str).count().to("elsewhere")
+    stranger.stream(cluster.topic()).to("elsewhere")
+    with running(cluster, counting(topic)), pytest.raises(TopologyError, match="is in use"):
+        twin.run(cluster.bootstrap)
+    with pytest.raises(TopologyError, match="belongs to an application that reads"):
+        stranger.run(cluster.bootstrap)
+    with pytest.raises(TopologyError, match="renamed"):
+        counting(topic, name="new").run(cluster.bootstrap)
+
+
+@pytest.mark.parametrize(
+    ("damage", "error"),
+    [
+        (lambda admin, topic: admin.delete_groups([topic]), StateError),
+        (lambda admin, topic: admin.delete_topic(f"{topic}.{topic}.count.state"), TopologyError),
+        (lambda admin, topic: admin.delete_records({(topic, 0): -1}), OffsetOutOfRangeError),
+    ],
+)
+def test_lost_offsets_state_or_input_stop_the_application(cluster, topic, damage, error):
+    send(cluster, topic, "a", partition=0)
+    counting(topic).run(cluster.bootstrap, until="end")
+    send(cluster, topic, "a", partition=0)
+    with Admin(cluster.bootstrap) as admin:
+        damage(admin, topic)
+    with pytest.raises(error):
+        counting(topic).run(cluster.bootstrap, until="end")
+    assert counts(cluster, topic) == {"a": 1}
