@@ -5,9 +5,9 @@ BIN    := $(VENV)/bin
 STAMP  := $(VENV)/.synced
 # uv looks into HOME for pythons of its own, and fails if that is not to be read: it is shown none.
 SYNC   := UV_PROJECT_ENVIRONMENT=$(VENV) UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
-CODE   := common client coordinator broker cli tests scripts
+CODE   := common client coordinator broker cli tests scripts examples
 
-.PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
+.PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction exactly-once crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
 .PHONY: bench-groups groups
 
 setup: $(STAMP)
@@ -97,6 +97,10 @@ catch-up: setup
 # A compacted topic under UPDATES of KEYS, readers and kill -9: compared with a dict, and replica with replica.
 compaction: setup
 	$(BIN)/python -m tests.acceptance.compaction $(or $(UPDATES),1000000) $(or $(KEYS),10000) $(or $(SEED),1)
+
+# examples/exactly_once.py on three replicas for DURATION seconds: a broker is killed every 3 s, the loop five times.
+exactly-once: setup
+	$(BIN)/python -m tests.acceptance.exactly_once $(or $(DURATION),120) $(or $(SEED),1)
 
 # Real processes: how long metadata and record writes stop when one of them dies, hangs or leaves; PEER=kafka:
 # and those of a real Kafka. What a second of the metadata log holds.

@@ -47,7 +47,7 @@ flags; [settings.md](settings.md) has them all. What else has no section here (`
 
 PARTS: dict[str, list[str]] = {
     "Writing": [
-        *("Producer", "ProducerRecord", "Delivery", "Deliveries", "RecordMetadata"),
+        *("Producer", "Transaction", "ProducerRecord", "Delivery", "Deliveries", "RecordMetadata"),
         *("ProducerInterceptor", "ProducerMetrics"),
     ],
     "Reading": [
@@ -66,11 +66,11 @@ server, as the outcome of a record, a partition or an administrator's item.
 
 NOT_CALLED = {
     *("Delivery", "Deliveries", "Record", "ConsumedBatch", "ProducerMetrics", "ConsumerMetrics"),
-    *("Answers", "Outcomes", "ProducerInterceptor", "ConsumerInterceptor", "Serializer"),
+    *("Answers", "Outcomes", "ProducerInterceptor", "ConsumerInterceptor", "Serializer", "Transaction"),
 }
 """Users are given these, or make subclasses of them."""
 
-TWINS = ["Producer", "Delivery", "Deliveries", "Consumer", "Client"]
+TWINS = ["Producer", "Transaction", "Delivery", "Deliveries", "Consumer", "Client"]
 
 UNTOLD = {"self", "network", "clock", "rng"}
 

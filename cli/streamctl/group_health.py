@@ -49,7 +49,7 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
     partitions = dict.fromkeys(each for of in places.values() for each in of)
     since = AtTime(RealClock().now_ms() - BEHIND_MS)
     latest, recent = await asyncio.gather(
-        cluster.admin.list_offsets(dict.fromkeys(partitions, "latest")),
+        cluster.admin.list_offsets(dict.fromkeys(partitions, "latest"), skip_markers=True),
         cluster.admin.list_offsets(dict.fromkeys(partitions, since)),
     )
     ends = {each: offset.offset for each, offset in latest.succeeded.items()}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from streamctl.failures import CommandError, ExitCode, nearest
@@ -30,13 +30,15 @@ class PartitionLag:
     earliest: int | None
     end: int | None
     has_leader: bool = True
+    trailing_markers: int = 0
+    """Transaction markers after the last record. They have offsets, but there is nothing to read."""
 
     @property
     def lag(self) -> int | None:
         """Records that are still to be read: all that there are, if the group has no place."""
         if self.end is None or self.earliest is None:
             return None
-        return max(0, self.end - max(self.earliest, self.committed or 0))
+        return max(0, self.end - self.trailing_markers - max(self.earliest, self.committed or 0))
 
     def fields(self) -> dict[str, object]:
         """As `group lag` gives it to programs."""
@@ -84,10 +86,12 @@ async def view_group(cluster: Cluster, name: str) -> GroupView:
     wanted = dict.fromkeys(each for member in info.members for each in partitions_of(member.target))
     leaders = await _leaders(cluster, {**owners, **wanted, **places})
     found = await find_offsets(cluster, [each for each, leader in leaders.items() if leader])
-    return GroupView(
-        info,
-        [_lag(each, owners.get(each), places.get(each), found.get(each)) for each in sorted(leaders)],
-    )
+    lags = {each: _lag(each, owners.get(each), places.get(each), found.get(each)) for each in sorted(leaders)}
+    behind = {each: lag.end for each, lag in lags.items() if lag.lag and lag.end is not None}
+    record_ends = await cluster.admin.list_offsets(dict.fromkeys(behind, "latest"), skip_markers=True)
+    for each, end in record_ends.succeeded.items():
+        lags[each] = replace(lags[each], trailing_markers=max(0, behind[each] - end.offset))
+    return GroupView(info, list(lags.values()))
 
 
 async def _leaders(cluster: Cluster, named: Iterable[TopicPartition]) -> dict[TopicPartition, int]:

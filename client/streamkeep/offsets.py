@@ -61,13 +61,16 @@ async def list_offsets(
     *,
     timeout_s: float,
     isolation: Isolation = "read_uncommitted",
+    skip_markers: bool = False,
 ) -> dict[TopicPartition, ListedOffset | StreamkeepError]:
     """The offset of each partition, or why there is none; see `ask_leaders`.
 
     ValueError for what is no question.
     """
     questions = {each: _checked(question) for each, question in questions.items()}
-    level = isolation_level(isolation)
+    if skip_markers and isolation != "read_uncommitted":
+        raise ValueError("skip_markers needs isolation='read_uncommitted'")
+    level = IsolationLevel.ISOLATION_UNSPECIFIED if skip_markers else isolation_level(isolation)
 
     async def ask(address: str, asked: list[Asked[OffsetQuestion]], call_s: float) -> Sequence[ListedOffset]:
         request = ListOffsetsRequest(partitions=map(_listed, asked), isolation=level)

@@ -1,7 +1,7 @@
 """Runs a scenario script of a group's host and writes down all that it does: what it stores, and whom it
 tells what.
 
-`wait` lets time pass. `hold` keeps what is appended from being stored until `store`. See `_COMMANDS` for the
+`wait` lets time pass. `hold` keeps what is appended from being stored until `store`. See `Scenario` for the
 rest.
 """
 
@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
 
 from streamkeep_broker.groups.commits import commit_offsets
 from streamkeep_broker.groups.describe import list_offsets, state_of
 from streamkeep_broker.groups.offsets import delete_group, delete_offsets
 from streamkeep_broker.groups.records import from_record
+from streamkeep_broker.streams import cancel
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.errors_pb2 import ErrorCode
 from streamkeep_proto.v1.group_records_pb2 import GroupRecordKey, GroupRecordValue
@@ -35,18 +35,24 @@ from tests.sim.loop import SimLoop
 Options = dict[str, str]
 
 
-def run_script(script: str) -> str:
+def run_script(script: str, kind: type[Scenario] | None = None) -> str:
     """The script with the trace that it has now."""
     loop = SimLoop(random.Random(1), max_time_s=1e9, max_steps=10**9)
     try:
-        scenario = loop.run_until_complete(_made())
+        scenario = loop.run_until_complete(_made(kind or Scenario))
         return traced(script, lambda line: loop.run_until_complete(scenario.run(line)))
     finally:
+        loop.run_until_complete(_end_tasks())
         loop.close()
 
 
-async def _made() -> Scenario:
-    return Scenario()
+async def _made(kind: type[Scenario]) -> Scenario:
+    return kind()
+
+
+async def _end_tasks() -> None:
+    for task in asyncio.all_tasks() - {asyncio.current_task()}:
+        await cancel(task)
 
 
 class Scenario:
@@ -65,7 +71,7 @@ class Scenario:
         options = dict(word.split("=", 1) for word in words if "=" in word)
         self.lines = []
         try:
-            await _COMMANDS[command](self, names, options)
+            await getattr(self, command)(names, options)
         except StreamkeepError as error:
             self.lines.append(f"=> {ErrorCode.Name(error.code)}")
         await asyncio.sleep(0.001)
@@ -250,10 +256,3 @@ class Scenario:
             for number in topic.partitions
         ]
         return f"[assignment{who}] holds {' '.join(held) or '-'}; shall have {' '.join(target) or '-'}"
-
-
-_COMMANDS: dict[str, Callable[[Scenario, list[str], Options], object]] = {
-    name: command
-    for name, command in vars(Scenario).items()
-    if asyncio.iscoroutinefunction(command) and name != "run"
-}

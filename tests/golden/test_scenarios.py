@@ -1,4 +1,4 @@
-"""Scenarios of the metadata machine, the Raft core and hosts of groups, each a script with its trace.
+"""Scenarios of the metadata machine, the Raft core, groups and transactions, each a script with its trace.
 
 REWRITE=1 writes the traces anew; review them as a diff.
 """
@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.golden import group_scenario, metadata_scenario, raft_script
+from tests.golden import group_scenario, metadata_scenario, raft_script, transaction_scenario
 
 
 def scripts(kind: str) -> list[Path]:
@@ -42,3 +42,8 @@ def test_raft_does_what_the_scenario_says(path: Path) -> None:
 @pytest.mark.parametrize("path", scripts("groups"), ids=lambda path: path.stem)
 def test_a_groups_host_does_what_the_scenario_says(path: Path) -> None:
     judge(path, group_scenario.run_script)
+
+
+@pytest.mark.parametrize("path", scripts("transactions"), ids=lambda path: path.stem)
+def test_a_transactions_host_does_what_the_scenario_says(path: Path) -> None:
+    judge(path, transaction_scenario.run_script)

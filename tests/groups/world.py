@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from streamkeep_broker.groups.group import Group, Partition
 from streamkeep_broker.groups.host import GroupHost
 from streamkeep_broker.groups.hosted import GroupRules, HostedGroups
+from streamkeep_broker.groups.orphans import AbortTransaction
 from streamkeep_broker.groups.records import from_record
 from streamkeep_common.errors import NotLeaderError, StreamkeepError
 from streamkeep_common.image import ClusterImage, apply
@@ -190,7 +191,7 @@ class GroupWorld:
         self.members: dict[str, HandMember] = {}
         self.on_told: Callable[[HandMember, MemberResponse], None] = lambda *_: None
         self.on_ended: Callable[[HandMember, StreamkeepError | None], None] = lambda *_: None
-        self.on_abort: Callable[[str], None] = lambda _: None
+        self.abort_transaction: AbortTransaction = lambda *_: asyncio.sleep(0)
         self.is_sure = True
         self.epoch = 0
         self.take_over()
@@ -216,8 +217,8 @@ class GroupWorld:
         for partition in range(50):
             self.host.loaded(partition)
 
-    async def _abort_transaction(self, transactional_id: str, _incarnation_id: bytes) -> None:
-        self.on_abort(transactional_id)
+    async def _abort_transaction(self, transactional_id: str, incarnation_id: bytes) -> None:
+        await self.abort_transaction(transactional_id, incarnation_id)
 
     def lose_host(self) -> None:
         """Its broker leads no more; what was not stored is lost."""

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from streamkeep_broker.streams import run_watched
 from streamkeep_broker.transactions import machine
 from streamkeep_broker.transactions.participants import Participant, unpack
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import NotLeaderError, StreamkeepError
 from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.transactions_pb2 import (
     ABORTED_BY_TIMEOUT,
@@ -107,10 +107,12 @@ class HostedTransactions:
         await self._append([(b"", None)])
 
     async def wait_for_markers(self, transactional_id: str) -> None:
-        """Until none of the id's markers is missing, or for MARKER_WAIT_S."""
+        """Until none of the id's markers is missing, or for MARKER_WAIT_S. Raises if the host moves."""
         completion = self._completions.get(transactional_id)
         if completion is not None:
             await asyncio.wait([completion.task], timeout=MARKER_WAIT_S)
+            if completion.task.cancelled():
+                raise NotLeaderError(f"this broker no longer hosts '{transactional_id}'")
 
     def missing_markers(self, transactional_id: str) -> list[Participant]:
         completion = self._completions.get(transactional_id)

@@ -7,7 +7,7 @@ from typing import TypeVar, cast
 
 from google.protobuf.message import Message
 
-from streamkeep_common.errors import LeaderNotAvailableError, TimedOutError, from_rpc
+from streamkeep_common.errors import LeaderNotAvailableError, ShuttingDownError, TimedOutError, from_rpc
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams.network import CallInfo, Channel, Network, RpcError, Service, UnaryMethod
 
@@ -27,6 +27,7 @@ class Peers:
         self._broker_id = broker_id
         self._network = network
         self._channels: dict[int, tuple[str, Channel]] = {}
+        self._is_closed = False
         self._waiting: dict[asyncio.Timeout, int] = {}
         """The calls under way, with the broker that each waits for."""
 
@@ -56,11 +57,14 @@ class Peers:
             self._waiting.pop(timeout, None)
 
     async def close(self) -> None:
+        self._is_closed = True
         channels, self._channels = self._channels, {}
         for _, channel in channels.values():
             await channel.close()
 
     async def _channel(self, broker_id: int) -> Channel:
+        if self._is_closed:
+            raise ShuttingDownError("this broker is stopping")
         broker = self.image.brokers.get(broker_id)
         if broker is None:
             raise LeaderNotAvailableError("the partition has no leader")

@@ -25,10 +25,12 @@ class RecordsAdmin(DescribingAdmin):
         questions: Mapping[AnyTopicPartition, OffsetQuestion],
         *,
         isolation: Isolation = "read_uncommitted",
+        skip_markers: bool = False,
     ) -> Outcomes[TopicPartition, ListedOffset]:
         """For each partition the offset asked for, or why there is no answer; -1 = there is no such record.
 
         With `isolation="read_committed"`, "latest" is the last stable offset instead of the high watermark.
+        With `skip_markers` it is the offset after the last record, before any transaction markers behind it.
 
         After the election of a leader "latest" is OffsetNotAvailableError until it is known how far records
         were readable before (KIP-207): all the time while fewer replicas than `min_insync_replicas` are in
@@ -36,7 +38,9 @@ class RecordsAdmin(DescribingAdmin):
         """
         named = {topic_partition_of(each): question for each, question in questions.items()}
         return Outcomes(
-            await list_offsets(self._client, named, timeout_s=self._timeout_s, isolation=isolation)
+            await list_offsets(
+                self._client, named, timeout_s=self._timeout_s, isolation=isolation, skip_markers=skip_markers
+            )
         )
 
     async def list_topic_offsets(

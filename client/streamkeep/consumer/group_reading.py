@@ -161,9 +161,14 @@ class GroupReading:
         self._holdings.hand_out(offsets)
         self.stepped_s = self._clock.monotonic()
 
-    def hold(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """A transaction is going to commit these: keep their partitions until the program comes back."""
-        self._holdings.hand_out({**offsets, **self._holdings.in_hand})
+    def claim(self, partitions: Iterable[TopicPartition]) -> None:
+        """A transaction is going to commit for these: keep them until it ends or the program reads on."""
+        self._holdings.claimed.update(partitions)
+
+    def release_claims(self) -> None:
+        self._holdings.claimed.clear()
+        if self._holdings.to_let_go():
+            self._let_go()
 
     @property
     def membership(self) -> Membership:

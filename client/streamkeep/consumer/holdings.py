@@ -39,6 +39,8 @@ class Holdings:
     def __init__(self, heard: Iterable[Kind] = ()) -> None:
         self.in_hand: dict[TopicPartition, int] = {}
         """What the program is busy with, each from which offset on."""
+        self.claimed: set[TopicPartition] = set()
+        """Partitions whose offsets an open transaction is going to commit."""
         self.heard = frozenset(heard)
         self._owned: dict[TopicPartition, None] = {}
         self._leaving: dict[TopicPartition, None] = {}
@@ -123,6 +125,7 @@ class Holdings:
     def come_back(self) -> None:
         """The program has done with all that it was given."""
         self.in_hand.clear()
+        self.claimed.clear()
 
     def begin_notice(self) -> Notice | None:
         """What the program is to hear next, if anything. To be ended before the next one begins."""
@@ -157,7 +160,10 @@ class Holdings:
         return [
             each
             for each in self._leaving
-            if each not in self._known and each not in self.in_hand and not self._is_told(each)
+            if each not in self._known
+            and each not in self.in_hand
+            and each not in self.claimed
+            and not self._is_told(each)
         ]
 
     def let_go(self, partitions: Iterable[TopicPartition]) -> None:

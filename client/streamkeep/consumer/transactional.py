@@ -9,7 +9,11 @@ from streamkeep.consumer.group_commits import GroupCommits
 from streamkeep.consumer.grouping import GroupConsumer
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import InvalidTransactionStateError, UnknownTopicError
+from streamkeep_common.errors import (
+    InvalidTransactionStateError,
+    TransactionOutcomeUnknownError,
+    UnknownTopicError,
+)
 
 
 class GroupMember(NamedTuple):
@@ -31,6 +35,10 @@ class TransactionalConsumer(GroupConsumer):
                 "a consumer with commit_interval_ms would also commit the input of aborted transactions: "
                 "leave the option out"
             )
+        if commits.uncommitted.is_in_doubt:
+            raise TransactionOutcomeUnknownError(
+                "a commit of this consumer's offsets was not answered, so its positions may be wrong"
+            )
         commits.is_transactional = True
         return commits
 
@@ -43,7 +51,7 @@ class TransactionalConsumer(GroupConsumer):
     def _claim_offsets(
         self, given: Mapping[TopicPartition, CommittedOffset] | None
     ) -> Mapping[TopicPartition, CommittedOffset]:
-        """These, or the positions. The member keeps their partitions until the program reads on."""
+        """These, or the positions. The member keeps their partitions for the transaction."""
         commits = self._checked_commits()
         if given is None and commits.uncommitted.is_rewound:
             raise InvalidTransactionStateError(
@@ -52,7 +60,7 @@ class TransactionalConsumer(GroupConsumer):
             )
         offsets = commits.positions() if given is None else given
         if self._group is not None:
-            self._group.hold({each: committed.offset for each, committed in offsets.items()})
+            self._group.claim(offsets)
         return offsets
 
     async def _ids_of_read_topics(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, bytes]:
@@ -63,6 +71,10 @@ class TransactionalConsumer(GroupConsumer):
             if reader is not None and reader.topic_id != topic_id:
                 raise UnknownTopicError(f"topic '{each.topic}' was deleted")
         return topic_ids
+
+    def _release_claims(self) -> None:
+        if self._group is not None:
+            self._group.release_claims()
 
     def _rewind(self) -> None:
         """A transaction was aborted: hand out again what is not committed."""

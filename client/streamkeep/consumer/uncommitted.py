@@ -36,6 +36,8 @@ class Uncommitted:
         """Why some of the records can never be committed by this consumer."""
         self.is_rewound = False
         """An abort took records back, and the program has not asked for any since."""
+        self.is_in_doubt = False
+        """A transaction may or may not have committed them."""
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
 

@@ -51,5 +51,11 @@ class TransactionOffsets:
         if conflict is not None:
             raise conflict.with_traceback(None)
 
-    def committed(self) -> None:
-        self._commits.committed_in_transaction(self._offsets or {})
+    def commit_sent(self) -> None:
+        self._commits.uncommitted.is_in_doubt = True
+
+    def ended(self, *, is_committed: bool) -> None:
+        self._commits.uncommitted.is_in_doubt = False
+        if is_committed:
+            self._commits.committed_in_transaction(self._offsets or {})
+        self.consumer._release_claims()

@@ -77,12 +77,15 @@ class TransactionState:
         if self.phase is not Phase.OPEN:
             raise InvalidTransactionStateError("this transaction has ended, or is being committed")
 
-    def check_ended(self) -> None:
-        """Raises unless the next transaction may begin."""
-        if self.phase is Phase.OPEN or self._ending.locked():
-            raise InvalidTransactionStateError("this producer has a transaction that has not ended")
-        if self.phase is Phase.IN_DOUBT:
-            raise self._session.fenced or TransactionOutcomeUnknownError("the last commit was not answered")
+    async def check_ended(self) -> None:
+        """Wait for a commit or abort that is under way, and raise unless the next transaction may begin."""
+        async with self._ending:
+            if self.phase is Phase.OPEN:
+                raise InvalidTransactionStateError("this producer has a transaction that has not ended")
+            if self.phase is Phase.IN_DOUBT:
+                raise self._session.fenced or TransactionOutcomeUnknownError(
+                    "the last commit was not answered"
+                )
 
     def offsets_of(self, consumer: TransactionalConsumer) -> TransactionOffsets:
         """The consumer takes part from now on."""
@@ -147,6 +150,8 @@ class TransactionState:
             raise
         if self._sender.failure is None:
             self.phase = Phase.IN_DOUBT
+            for offsets in self._offsets.values():
+                offsets.commit_sent()
         else:
             await self._abort_alone(ABORT_TIMEOUT_S)
 
@@ -197,9 +202,11 @@ class TransactionState:
             return
         self.phase = Phase.COMMITTED
         for offsets in self._offsets.values():
-            offsets.committed()
+            offsets.ended(is_committed=True)
 
     def _aborted(self, why: StreamkeepError) -> None:
         self.phase, self._why_aborted = Phase.ABORTED, why
         for consumer in list(self._consumers):
             consumer._rewind()
+        for offsets in self._offsets.values():
+            offsets.ended(is_committed=False)

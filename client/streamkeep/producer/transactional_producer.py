@@ -65,7 +65,7 @@ class TransactionalProducer(EncodingProducer):
             )
         async with self._beginning:
             if self._latest is not None:
-                self._latest.check_ended()
+                await self._latest.check_ended()
             state = TransactionState(
                 session,
                 sender,

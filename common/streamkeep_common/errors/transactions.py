@@ -43,5 +43,5 @@ class TransactionOutcomeUnknownError(StreamkeepError):
     code = errors_pb2.TRANSACTION_OUTCOME_UNKNOWN
     advice = (
         "It takes effect as a whole or not at all. Call commit() again to learn which, or start a new "
-        "producer with the same transactional_id and go on from the committed offsets."
+        "producer with the same transactional_id and a new consumer."
     )

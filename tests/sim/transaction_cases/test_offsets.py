@@ -149,3 +149,31 @@ async def test_closing_a_consumer_leaves_a_later_transaction_of_its_producer_alo
     assert await stage.read() == [*values, b"last", b"last"]
     (await stage.admin.delete_groups(["g"])).values_or_raise()
     assert await stage.admin.list_groups() == []
+
+
+@staged()
+async def test_a_new_producer_cannot_commit_past_records_whose_outcome_is_unknown(stage):
+    await stage.fill(2)
+    consumer, producer = await stage.member(), await stage.producer()
+    await anext(consumer)
+    transaction = await producer.begin_transaction()
+    transaction.commit_offsets(consumer, {})
+    successor = await stage.producer()
+    with pytest.raises(errors.ProducerFencedError):
+        await transaction.commit()
+    with pytest.raises(errors.TransactionOutcomeUnknownError, match="positions may be wrong"):
+        await successor.begin_transaction(consumer)
+
+
+@staged()
+async def test_a_rebalance_waits_for_claimed_offsets_and_no_longer(stage):
+    await stage.fill(1)
+    first, producer = await stage.member(idle_timeout_ms=100), await stage.producer()
+    assert len([record async for record in first]) == 2
+    async with producer.transaction() as transaction:
+        transaction.commit_offsets(first)
+        second = await stage.member()
+        await stage.sleep(1)
+        assert second.assignment() == []
+    await until(second.assignment, 1, "the second member has its partition")
+    assert second.position(*second.assignment()) == 1

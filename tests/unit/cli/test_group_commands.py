@@ -70,7 +70,9 @@ class GroupAdmin(FakeAdmin):
         places = {each: CommittedOffset(offset) for each, offset in self.places.items()}
         return Outcomes({name: places if name in self.groups else UnknownGroupError("?") for name in names})
 
-    async def list_offsets(self, questions: Mapping[Any, Any]) -> Outcomes[TopicPartition, ListedOffset]:
+    async def list_offsets(
+        self, questions: Mapping[Any, Any], **_options: Any
+    ) -> Outcomes[TopicPartition, ListedOffset]:
         answers = {"earliest": 10, "latest": 110}
         return Outcomes(
             {each: ListedOffset(offset=answers.get(question, 50)) for each, question in questions.items()}
