@@ -45,6 +45,7 @@ docs: setup
 	$(BIN)/python scripts/settings_doc.py
 	$(BIN)/python scripts/streamctl_doc.py
 	$(BIN)/python scripts/sdk_doc.py
+	$(BIN)/python scripts/streams_doc.py
 	$(BIN)/python scripts/state_diagram.py
 	$(BIN)/python scripts/prometheus_rule.py
 

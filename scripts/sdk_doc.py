@@ -65,6 +65,8 @@ server, as the outcome of a record, a partition or an administrator's item.
 """
 
 NOT_CALLED = {
+    *("Metrics", "Stream", "Table", "Process", "Windows", "Window", "Driver"),
+    *("TopologyError", "ProcessingError", "StateError"),
     *("Delivery", "Deliveries", "Record", "ConsumedBatch", "ProducerMetrics", "ConsumerMetrics"),
     *("Answers", "Outcomes", "ProducerInterceptor", "ConsumerInterceptor", "Serializer", "Transaction"),
 }
@@ -78,17 +80,22 @@ UNTOLD = {"self", "network", "clock", "rng"}
 def document() -> str:
     parts = [INTRODUCTION]
     for title, names in PARTS.items():
-        parts += [f"## {title}\n", *(_section(getattr(streamkeep, name)) for name in names)]
+        parts += [f"## {title}\n", *(class_section(getattr(streamkeep, name)) for name in names)]
         if title == "Administration":
-            parts += [_section(Outcomes), _section(Answers)]
+            parts += [class_section(Outcomes), class_section(Answers)]
     return "\n".join([*parts, *_serializers(), *_errors(), *_blocking()])
 
 
 # --- classes as stubs ---
 
 
-def _section(cls: type) -> str:
+def class_section(cls: type) -> str:
     return f"### {cls.__name__}\n\n```python\n{_stub(cls, _members(cls))}\n```\n"
+
+
+def function_stub(function: FunctionType) -> str:
+    """A function of a module, as a method is shown."""
+    return re.sub(r"self,\s+", "", _method(function.__name__, function), count=1)
 
 
 def _stub(cls: type, members: list[tuple[str, Any]]) -> str:
@@ -112,7 +119,8 @@ def _members(cls: type) -> list[tuple[str, Any]]:
 def _fields(cls: type) -> list[str]:
     """What its instances have that is neither method nor property."""
     types = {**inspect.get_annotations(cls.__init__), **inspect.get_annotations(cls)}
-    listed = getattr(cls, "__dataclass_fields__", None) or vars(cls).get("__slots__", ())
+    listed = getattr(cls, "__dataclass_fields__", None) or getattr(cls, "__struct_fields__", None)
+    listed = listed or vars(cls).get("__slots__", ())
     return [f"{name}: {_type(types[name])}" for name in listed if not name.startswith("_")]
 
 
@@ -152,6 +160,8 @@ def _parameter(parameter: inspect.Parameter) -> str:
         text += f": {_type(parameter.annotation)}"
     if parameter.default is parameter.empty:
         return text
+    if isinstance(parameter.default, type):
+        return f"{text} = {parameter.default.__name__}"
     return f"{text} = {'BYTES' if parameter.default is serializers.BYTES else repr(parameter.default)}"
 
 
@@ -171,7 +181,7 @@ def _docstring(documented: Any) -> str:
 
 def _serializers() -> Iterator[str]:
     yield f"## Serializers\n\n```text\n{inspect.getdoc(serializers)}\n```\n"
-    yield _section(serializers.Serializer)
+    yield class_section(serializers.Serializer)
     yield "| | |\n|---|---|"
     for name in serializers.__all__:
         if name.isupper():

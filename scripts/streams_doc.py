@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import inspect
-import re
 import sys
 from collections.abc import Iterator
 
 from documents import ROOT, keep
-from sdk_doc import class_section, method_stub
+from sdk_doc import class_section, function_stub
 
 from streamkeep import streams
 
@@ -42,10 +41,9 @@ def sections() -> Iterator[str]:
         for name in names.split():
             member = getattr(streams, name)
             if inspect.isclass(member):
-                yield class_section(member, is_called=name in ("App", "View"))
+                yield class_section(member)
             else:
-                stub = re.sub(r"self,\s+", "", method_stub(name, member), count=1)
-                yield f"```python\n{stub}\n```\n"
+                yield f"```python\n{function_stub(member)}\n```\n"
 
 
 if __name__ == "__main__":

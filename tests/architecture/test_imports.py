@@ -7,7 +7,16 @@ import pytest
 
 from tests.architecture.source import imported_names, modules
 
-EXTRAS = {"click", "rich", "structlog", "prometheus_client", "uvloop", "grpc_health", "grpc_reflection"}
+EXTRAS = {
+    "click",
+    "rich",
+    "msgspec",
+    "structlog",
+    "prometheus_client",
+    "uvloop",
+    "grpc_health",
+    "grpc_reflection",
+}
 GRPC_HOME = "common/streamkeep_common/seams/real/"
 
 

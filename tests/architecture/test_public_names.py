@@ -14,6 +14,7 @@ from streamkeep_common.errors import StreamkeepError
 
 PACKAGES = [
     "streamkeep",
+    "streamkeep.streams",
     "streamkeep_common.image",
     "streamkeep_common.records",
     "streamkeep_common.seams",

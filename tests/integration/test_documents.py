@@ -32,6 +32,11 @@ def test_the_tutorial_does_what_it_says(typist: Typist) -> None:
 
 
 @pytest.mark.process
+def test_the_guide_to_streams_does_what_it_says(typist: Typist) -> None:
+    assert "3 passed" in typist.follow("docs/streams.md")[".venv/bin/pytest -q test_apps.py"]
+
+
+@pytest.mark.process
 def test_the_ten_programs_run_one_after_the_other(typist: Typist) -> None:
     typist.shell(".venv/bin/streamctl dev --detach")
     imports, *programs = [block for block in blocks(PYTHON_CLIENTS) if block.kind == "python"]

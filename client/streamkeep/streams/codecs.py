@@ -62,6 +62,8 @@ def source_codec(given: Any) -> Codec:
 def key_codec(given: Any) -> Codec:
     """Equal keys must give equal bytes, so the members of dicts and sets are sorted."""
     codec = source_codec(given)
+    if codec.name == "bytes":
+        return replace(codec, encode=bytes.__bytes__)  # Checks the type without a call in Python.
     return replace(codec, encode=_encode_sorted_json) if codec.encode is _encode_json else codec
 
 
