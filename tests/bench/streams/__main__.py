@@ -82,6 +82,7 @@ def measure(drivers, rounds, windows):
     for _ in range(rounds):
         for mode, command in drivers.items():
             figures = drive(command, mode)
+            print(f"  {mode}: {figures}", file=sys.stderr)
             assert figures.get("windows", windows) == windows, f"{mode} has a wrong result: {figures}"
             best[mode] = max(best[mode], figures["rate"])
     for mode, rate in best.items():

@@ -27,7 +27,8 @@ class Stopwatch:
             self._began_s = time.process_time()
         elif self._seen == self._records:
             rate = self._records / (time.process_time() - self._began_s)
-            print(json.dumps({"rate": rate}), file=sys.__stdout__, flush=True)
+            # Faust has left an unfinished line.
+            print("\n" + json.dumps({"rate": rate}), file=sys.__stdout__, flush=True)
             os._exit(0)
         self._seen += 1
 
