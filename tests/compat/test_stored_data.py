@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import tarfile
 from collections.abc import AsyncIterator
@@ -14,6 +15,7 @@ import pytest
 from google.protobuf.json_format import ParseDict
 
 from streamkeep import Admin, Producer, TopicPartition
+from streamkeep.errors import StreamkeepError
 from streamkeep_common.seams import Channel
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_proto.v1 import errors_pb2
@@ -59,7 +61,7 @@ async def opened(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterato
     with tarfile.open(release / "data.tar.xz") as packed:
         packed.extractall(tmp_path, filter="data")
     brokers = max(replica for each in told["topics"] for replica in each["partitions"][0]["replicas"])
-    cluster = Cluster(tmp_path, brokers=brokers)
+    cluster = Cluster(tmp_path, brokers=brokers, broker_flags={"compaction-check-ms": "100"})
     written_ms = max(int(each["last_append_time_ms"]) for each in told_producers(told["partitions"]))
     then = ["-m", "tests.compat.broker_then", str(written_ms + HOUR_MS)]
     cluster.brokers = {
@@ -139,3 +141,20 @@ async def test_producers_and_topics_go_on(opened: Opened) -> None:
         assert (await (await writer.send("deleted", b"new"))).offset == 0
         delivery = await writer.send(partition["topic"], b"new", partition=partition["partition"])
         assert (await delivery).offset == partition["end"] + 1
+
+
+@pytest.mark.parametrize("opened", [Path(__file__).parent / "0.1.0"], ids=["0.1.0"], indirect=True)
+async def test_a_topic_of_then_is_compacted_once_the_cluster_is_upgraded(opened: Opened) -> None:
+    """It has every codec, tombstones, and records without a key, which go."""
+    admin, compact = opened.admin, {"cleanup_policy": "compact", "max_compaction_lag_ms": "1"}
+    with pytest.raises(StreamkeepError, match="streamctl cluster upgrade"):
+        await admin.alter_topic_settings("codecs", set=compact)
+    await admin.upgrade_features()
+    await admin.alter_topic_settings("codecs", set=compact)
+    (before,) = (each for each in opened.partitions if each["topic"] == "codecs")
+    last = {record[3]: record for record in before["records"] if record[3] is not None}
+    expected = before | {"records": sorted(last.values())}
+    async with asyncio.timeout(120):
+        while await expected_partition(opened.cluster.bootstrap, admin, "codecs", 0) != expected:
+            await asyncio.sleep(0.2)
+    assert [each.identical for each in await admin.verify_replicas(["codecs"])] == [True]

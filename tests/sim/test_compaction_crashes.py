@@ -9,22 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.sim.simulation import Simulation, run_simulation
-from tests.unit.broker.compaction.table import Table, make_table
+from tests.unit.broker.compaction.table import make_table
 from tests.unit.broker.log_manager.host import Host
 
 
 class CrashError(Exception):
     """The machine dies here, before the next thing that it would do to its disk."""
-
-
-async def begin_life(host: Host, table: Table) -> None:
-    """Start anew with what the disk holds, all of which was acknowledged."""
-    table.manager = await host.start(compaction_check_ms=3_600_000)
-    settings = table.log.settings
-    (table.log,) = table.manager
-    table.log.settings = settings
-    assert not table.log.defects
-    table.log.advance_high_watermark(table.log.log_end_offset)
 
 
 async def crash_before(simulation: Simulation, step: int, *, power_cut: bool) -> bool:
@@ -54,8 +44,7 @@ async def crash_before(simulation: Simulation, step: int, *, power_cut: bool) ->
     dying.cancel()
     host.disk.check = check  # type: ignore[method-assign]
     for _ in range(2):
-        host.die(power_cut=power_cut)
-        await begin_life(host, table)
+        await table.restart(host, power_cut=power_cut)
         await table.check()
         assert not any(name.endswith(".cleaned") for name in host.disk.list_directory(table.log.path))
         await table.write_much(3, keys=12)

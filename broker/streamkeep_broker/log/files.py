@@ -8,6 +8,7 @@
 00000000000000000100.start          says, by being there, that the log may begin at that offset
 leader-epochs                       where each leader epoch begins
 compaction                          how far the log was compacted (see `compaction.extent`)
+compaction-copied                   the same, of frames that were copied from a leader
 *.cleaned                           what compaction has written so far
 replace-segments                    an order to put that in its place (see `compaction.replacement`)
 begin-anew                          an order to drop all of them (see `truncate_fully`)
@@ -45,6 +46,7 @@ CLEANED_SUFFIX = ".cleaned"
 """Behind the name that a file of a compacted segment is to have."""
 
 COMPACTION_NAME = "compaction"
+COPIED_COMPACTION_NAME = "compaction-copied"
 REPLACE_NAME = "replace-segments"
 BEGIN_ANEW_NAME = "begin-anew"
 LOST_NAME = "lost"

@@ -13,6 +13,7 @@ from streamkeep_broker.log.files import (
     BEGIN_ANEW_NAME,
     CLEANED_SUFFIX,
     COMPACTION_NAME,
+    COPIED_COMPACTION_NAME,
     LEADER_EPOCHS_NAME,
     LOG_SUFFIX,
     REPLACE_NAME,
@@ -26,7 +27,7 @@ from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
 from streamkeep_common.seams import Disk
 
 _MAX_OFFSET = 2**63 - 1
-_OF_ALL = (LEADER_EPOCHS_NAME, REPLACE_NAME, COMPACTION_NAME)
+_OF_ALL = (LEADER_EPOCHS_NAME, REPLACE_NAME, COMPACTION_NAME, COPIED_COMPACTION_NAME)
 
 
 def order_full_truncation(disk: Disk, directory: Path, offset: int) -> None:

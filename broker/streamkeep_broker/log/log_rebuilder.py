@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from streamkeep_broker.log.checkpoints import BEGINNING, Checkpoint
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
-from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.compaction.replacement import (
     Replacement,
     carry_out,
     discard_cleaned,
     order_replacement,
+    withdraw_order,
 )
 from streamkeep_broker.log.file_cache import CachedFile
 from streamkeep_broker.log.files import UNREADABLE
@@ -30,6 +30,7 @@ from streamkeep_broker.log.open_directory import OpenDirectory, checkpoint_of
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.partition_name import DAMAGED_SUFFIX
 from streamkeep_broker.log.recovery import RecoveredLog
+from streamkeep_broker.log.segment import Segment
 from streamkeep_broker.log.truncation import TruncationPoint, find_truncation_point, truncate_segments
 from streamkeep_common.errors import CorruptLogError, OffsetOutOfRangeError, StorageFailedError
 from streamkeep_common.seams import Clock, Disk
@@ -71,10 +72,12 @@ class LogRebuilder:
         work = partial(_quarantine_files, self._disk, home, log)
         await self._carry_out(home, log, partial(self._rebuild, home, log, BEGINNING, work))
 
-    async def replace_segments(self, home: OpenDirectory, log: PartitionLog, cleaned: CleanedSegment) -> None:
+    async def replace_segments(
+        self, home: OpenDirectory, log: PartitionLog, cleaned: CleanedSegment, replaced: Sequence[Segment]
+    ) -> None:
         """Put what compaction has written in its place. StorageFailedError, DiskFullError, and then the log
         is as it was; also if its segments are not those any more."""
-        await self._carry_out(home, log, partial(self._replace_segments, home, log, cleaned))
+        await self._carry_out(home, log, partial(self._replace_segments, home, log, cleaned, replaced))
 
     async def discard_cleaned(self, home: OpenDirectory, log: PartitionLog) -> None:
         """Remove what compaction has written and nobody wants. A failure leaves it to the next start."""
@@ -132,7 +135,8 @@ class LogRebuilder:
             return
         cut = await self._find_truncation_point(home, log, offset)
         _warn_of_loss(log, cut.end_offset)
-        if cut.is_compacted:
+        if cut.end_offset < log.compacted.compacted_end:
+            # Only after an unclean election: the records that go have superseded others, which are gone.
             await self._truncate_fully(home, log, log.log_start_offset)
             return
         lowered = Checkpoint._make(min(known, cut.end_offset) for known in checkpoint_of(log))
@@ -169,26 +173,31 @@ class LogRebuilder:
             raise home.write_failed(error) from error
 
     async def _replace_segments(
-        self, home: OpenDirectory, log: PartitionLog, cleaned: CleanedSegment
+        self, home: OpenDirectory, log: PartitionLog, cleaned: CleanedSegment, replaced: Sequence[Segment]
     ) -> None:
         home.directory.check_readable()
-        if not _are_there(log, cleaned):
+        if not log.still_has(replaced):
             raise StorageFailedError(f"{log!r} has changed since compaction has read it")
-        dropped_end = max(cleaned.dropped_end, log.compacted.dropped_end)
-        extent = Extent(max(cleaned.cleaned_end, log.compacted.cleaned_end), dropped_end)
-        replacement = Replacement(cleaned.base_offsets[0], cleaned.end_offset, extent)
+        log.cleaning.is_swapping = True
         try:
-            await home.volume.run_blocking(partial(order_replacement, self._disk, log.path, replacement))
+            await self._swap(home, log, cleaned)
+        finally:
+            log.cleaning.is_swapping = False
+
+    async def _swap(self, home: OpenDirectory, log: PartitionLog, cleaned: CleanedSegment) -> None:
+        extent = log.compacted.merged(cleaned.extent)
+        replacement = Replacement(cleaned.base_offsets[0], cleaned.end_offset, extent)
+        order = partial(order_replacement, self._disk, log.path, replacement, size=cleaned.size)
+        try:
+            await home.volume.run_blocking(order)
         except OSError as error:
-            raise home.write_failed(error) from error
+            failure = home.write_failed(error)
+            await self._keep_trying(home, partial(withdraw_order, self._disk, log.path))
+            raise failure from error
         compacted = log.replace_segments(cleaned)
-        if cleaned.newly_dropped_end:
-            log.on_tombstones_dropped(cleaned.newly_dropped_end)
         assert isinstance(compacted.file, CachedFile), "logs open their files through the cache"
         rename = partial(_rename, self._disk, compacted.file)
-        work = partial(carry_out, self._disk, log.path, replacement, rename=rename)
-        await self._keep_trying(home, work)
-        log.note_compacted(extent)
+        await self._keep_trying(home, partial(carry_out, self._disk, log.path, replacement, rename=rename))
 
     # --- what they share ---
 
@@ -226,17 +235,6 @@ class LogRebuilder:
                 if home.directory.is_offline:
                     raise failure from error
             await self._clock.sleep(RETRY_S)
-
-
-def _are_there(log: PartitionLog, cleaned: CleanedSegment) -> bool:
-    """The segments that were compacted, sealed and as they were."""
-    sealed = {each.base_offset: each for each in log.sealed_segments()}
-    found = [sealed[base] for base in cleaned.base_offsets if base in sealed]
-    return (
-        len(found) == len(cleaned.base_offsets)
-        and sum(each.size for each in found) == cleaned.read_bytes
-        and found[-1].next_offset == cleaned.end_offset
-    )
 
 
 def _rename(disk: Disk, file: CachedFile, _source: Path, target: Path) -> None:

@@ -31,6 +31,7 @@ from streamkeep_broker.log.open_directory import OpenDirectory
 from streamkeep_broker.log.open_logs import OpenLogs
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.partition_name import PartitionName, directory_name
+from streamkeep_broker.log.segment import Segment
 from streamkeep_broker.log.startup import ClaimedDirectory, claim_directories
 from streamkeep_broker.log.volume import Volume
 from streamkeep_broker.log.writable_log import Appended
@@ -310,10 +311,12 @@ class LogManager:
         """Of the file system that the log is on, as it was measured last."""
         return self.directory_of(log).space.free
 
-    async def replace_segments(self, log: PartitionLog, cleaned: CleanedSegment) -> None:
+    async def replace_segments(
+        self, log: PartitionLog, cleaned: CleanedSegment, replaced: Sequence[Segment]
+    ) -> None:
         """Put what compaction has written of the log in its place, whenever the power goes. Raises
         StorageFailedError, DiskFullError, and then the log is as it was."""
-        await self._rebuilder.replace_segments(self._logs.open_directory_of(log), log, cleaned)
+        await self._rebuilder.replace_segments(self._logs.open_directory_of(log), log, cleaned, replaced)
 
     async def discard_cleaned(self, log: PartitionLog) -> None:
         """Remove what compaction has written of the log and is not to be put in its place."""

@@ -10,15 +10,16 @@ Order: log_start <= last_stable <= high_watermark <= flushed_end <= log_end
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from itertools import takewhile
 
 from streamkeep_broker.log.checkpoints import Checkpoint
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
-from streamkeep_broker.log.compaction.extent import Extent, encode_extent
+from streamkeep_broker.log.compaction.extent import encode_extent
 from streamkeep_broker.log.compaction.replacement import cleaned_path
+from streamkeep_broker.log.compaction.state import CleaningState
 from streamkeep_broker.log.epoch_file import append_epochs
-from streamkeep_broker.log.files import COMPACTION_NAME, LOG_SUFFIX, Files, write_unsynced
+from streamkeep_broker.log.files import COPIED_COMPACTION_NAME, LOG_SUFFIX, Files, write_unsynced
 from streamkeep_broker.log.read import LogReader
 from streamkeep_broker.log.recent_frames import RecentFrames
 from streamkeep_broker.log.recovery import RecoveredLog
@@ -42,6 +43,7 @@ class PartitionLog(WritableLog):
     __slots__ = (
         "_files",
         "_worker",
+        "cleaning",
         "copied_up_to",
         "is_led",
         "is_read",
@@ -75,6 +77,7 @@ class PartitionLog(WritableLog):
         self.copied_up_to: Callable[[], int | None] = _nobody_copies
         self.on_tombstones_dropped: Callable[[int], None] = _nobody_lacks_any
         self.on_damage: Callable[[str], None] = _nobody_mends
+        self.cleaning = CleaningState()
         self.is_disk_behind = is_disk_behind
         self._disk = disk
         self._files = files
@@ -139,7 +142,7 @@ class PartitionLog(WritableLog):
         """
         count = 0
         retains = retains and self.settings.deletes
-        if not self._defects and not self._refused:
+        if not self._defects and not self._refused and not self.cleaning.is_swapping:
             count = count_unneeded(
                 self._segments.all,
                 self._segments.largest_timestamp_ms,
@@ -201,6 +204,10 @@ class PartitionLog(WritableLog):
         """The oldest ones, up to the first that is written or not known to be on disk."""
         return list(takewhile(lambda each: not self._segments.is_unsealed(each), self._segments.all))
 
+    def still_has(self, segments: Iterable[Segment]) -> bool:
+        """Whether the files of these segments were left alone: not deleted, replaced or recovered again."""
+        return not self.is_suspended and set(segments) <= set(self._segments.all)
+
     def largest_timestamp_ms(self, number: int) -> int:
         """Of the segment with that number."""
         return self._segments.largest_timestamp_ms(number)
@@ -223,17 +230,15 @@ class PartitionLog(WritableLog):
         )
         compacted.largest = TimedFrame(cleaned.largest_timestamp_ms, cleaned.largest_timestamp_offset)
         self._segments.replace(compacted, cleaned.base_offsets)
+        self.compacted = self.compacted.merged(cleaned.extent)
+        if cleaned.newly_dropped_end:
+            self.on_tombstones_dropped(cleaned.newly_dropped_end)
         return compacted
 
-    def note_compacted(self, extent: Extent) -> None:
-        """It was compacted so far, and that is written down; what was appended meanwhile counts, too."""
-        self._is_extent_unsaved = extent.dropped_end < self.compacted.dropped_end
-        self.compacted = Extent(extent.cleaned_end, max(extent.dropped_end, self.compacted.dropped_end))
-
     def _save_extent(self) -> None:
-        """With the frames that tell of it: they are from a leader that has dropped tombstones."""
+        """It becomes durable together with the compacted frames that were copied from a leader."""
         if self._is_extent_unsaved:
-            path = self.path / COMPACTION_NAME
+            path = self.path / COPIED_COMPACTION_NAME
             self._segments.names_unsynced = True
             write_unsynced(self._files, path, encode_extent(self.compacted), self._segments.unsynced)
             self._is_extent_unsaved = False

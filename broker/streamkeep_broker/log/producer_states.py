@@ -111,6 +111,8 @@ class ProducerStates:
         if state is None or state.epoch != producer_epoch:
             self._states[producer_id] = ProducerState(producer_epoch, [batch])
             return
+        if base_sequence != _after(state.batches[-1].last_sequence):
+            state.batches.clear()  # compaction took the batches between, which must count as duplicates too
         state.batches.append(batch)
         if len(state.batches) > REMEMBERED_BATCHES:
             del state.batches[0]

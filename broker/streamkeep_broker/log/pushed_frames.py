@@ -52,7 +52,7 @@ def check_pushed_frames(
 
 
 def _misfit(header: FrameHeader, *, expected: int, lowest_epoch: int, leader_epoch: int) -> InvalidBatchError:
-    """No log is compacted, so a gap in offsets is something lost, not something cleaned away."""
+    """Compaction leaves no gaps between frames, so a gap in offsets is something lost."""
     if header.base_offset != expected:
         return InvalidBatchError(f"offset {expected} should follow, the frame has {header.base_offset}")
     return InvalidBatchError(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from streamkeep_broker.log.compaction.extent import NEVER
 from streamkeep_broker.log.files import (
     LEADER_EPOCHS_NAME,
     SNAPSHOT_SUFFIX,
@@ -29,6 +30,7 @@ class RecoveredStates:
         self._notes = notes
         self._producers_offset = 0
         self._epochs_file_is_whole = True
+        self.compacted = NEVER
         self.epochs = LeaderEpochs()
         self.producers = ProducerStates()
 
@@ -102,6 +104,7 @@ class RecoveredStates:
 
     def take_in(self, header: FrameHeader) -> None:
         """The next frame of the log."""
+        self.compacted = self.compacted.with_frame(header)
         self.epochs.note_record(header.leader_epoch, header.base_offset)
         if header.base_offset >= self._producers_offset:
             self.producers.take_in(header)

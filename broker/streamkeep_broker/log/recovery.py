@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from streamkeep_broker.log.checkpoints import Checkpoint
-from streamkeep_broker.log.compaction.extent import NEVER, Extent, encode_extent, read_extent
+from streamkeep_broker.log.compaction.extent import NEVER, Extent, recover_extent
 from streamkeep_broker.log.compaction.replacement import finish_replacement
-from streamkeep_broker.log.files import COMPACTION_NAME, UNREADABLE, Files
+from streamkeep_broker.log.files import UNREADABLE, Files
 from streamkeep_broker.log.frame_walk import BadFrameError
 from streamkeep_broker.log.full_truncation import finish_full_truncation
 from streamkeep_broker.log.leader_epochs import LeaderEpochs
@@ -204,34 +204,25 @@ class _Recovery:
         if not self._findings.defects:
             self._files.remove_leftovers(self._segments, log_end_offset)
         self._make_durable()
+        compacted = recover_extent(
+            self._disk, self._path, self._segments, scanned=self._states.compacted, notes=self._findings.notes
+        )
+        # The checkpoint may be older than a pass, and readers who stopped there would miss last values.
+        committed_end = max(self._checkpoint.high_watermark, compacted.compacted_end)
         return RecoveredLog(
             path=self._path,
             segments=self._segments,
             leader_epochs=self._states.epochs,
             producers=self._states.producers,
             log_start_offset=log_start_offset,
-            high_watermark=max(min(self._checkpoint.high_watermark, log_end_offset), log_start_offset),
+            high_watermark=max(min(committed_end, log_end_offset), log_start_offset),
             flushed_end_offset=max(min(self._flushed_end, log_end_offset), log_start_offset),
             names_unsynced=self._names_unsynced,
             closed_offset=self._closed_offset,
-            compacted=self._compacted_up_to(log_end_offset),
+            compacted=compacted,
             defects=self._findings.defects,
             notes=self._findings.notes,
         )
-
-    def _compacted_up_to(self, log_end_offset: int) -> Extent:
-        """What was cut off and is written anew must not count as clean: so that is written down first."""
-        known = read_extent(self._disk, self._path)
-        if known is None:
-            self._findings.notes.append(
-                f"{self._path / COMPACTION_NAME} is damaged: the log is compacted anew"
-            )
-            known = Extent(0, log_end_offset)
-        elif known.cleaned_end <= log_end_offset:
-            return known
-        extent = Extent(min(known.cleaned_end, log_end_offset), min(known.dropped_end, log_end_offset))
-        self._disk.write_file(self._path / COMPACTION_NAME, encode_extent(extent))
-        return extent
 
     @property
     def _log_end(self) -> int:

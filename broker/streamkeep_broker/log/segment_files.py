@@ -11,6 +11,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from streamkeep_broker.log.files import (
+    CLEANED_SUFFIX,
     INDEX_SUFFIX,
     OPEN_INDEX_SUFFIX,
     TIME_INDEX_SUFFIX,
@@ -80,7 +81,8 @@ def load_index(disk: Disk, segment: Segment, *, interval_bytes: int) -> tuple[Se
 
     Raises BadFrameError if it meets one on the way.
     """
-    index = read_index(disk, segment.path.parent, segment.base_offset, segment.size)
+    is_swapping = segment.path.suffix == CLEANED_SUFFIX  # the index files may still be the old segment's
+    index = None if is_swapping else read_index(disk, segment.path.parent, segment.base_offset, segment.size)
     index = index or SegmentIndex.empty(segment.base_offset)
     return index, index.catch_up(segment.file, segment.size, interval_bytes=interval_bytes)
 

@@ -29,7 +29,6 @@ from streamkeep_broker.log.producer_states import ProducerStates
 from streamkeep_broker.log.pushed_frames import PushedFrames
 from streamkeep_broker.log.segment import Segment
 from streamkeep_broker.log.segment_files import read_largest, seal, write_indexes
-from streamkeep_broker.log.time_index import NO_TIMESTAMP
 from streamkeep_common.limits import MAX_SEGMENT_BYTES
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES, FrameHeader
 from streamkeep_common.seams import Disk, DiskFile
@@ -237,13 +236,13 @@ class Segments:
     # --- retention ---
 
     def largest_timestamp_ms(self, number: int) -> int:
-        """Of a segment; where its time index is lost, the time of its last write stands in."""
+        """Of a segment, -1 if it has no records. If its time index is lost, the time of its last write."""
         segment = self.all[number]
         if segment.index is not None:
             return segment.index.largest_timestamp_ms
         if segment.largest is None:
             segment.largest = read_largest(self._disk, segment)
-        if segment.largest is None or segment.largest.timestamp_ms == NO_TIMESTAMP:
+        if segment.largest is None:
             return self._disk.modified_ms(segment.path)
         return segment.largest.timestamp_ms
 

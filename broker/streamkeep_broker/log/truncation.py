@@ -22,7 +22,6 @@ from streamkeep_broker.log.frame_walk import BadFrameError, FrameWalk
 from streamkeep_broker.log.read import corrupt, segment_number
 from streamkeep_broker.log.segment import Segment
 from streamkeep_broker.log.segment_files import is_sealed, load_index
-from streamkeep_common.records.frame import COMPACTED
 from streamkeep_common.seams import Disk
 
 
@@ -32,8 +31,6 @@ class TruncationPoint(NamedTuple):
     base_offset: int
     position: int
     end_offset: int
-    is_compacted: bool = False
-    """What goes was compacted: records that stay may have gone before for the sake of some that go now."""
 
 
 def find_truncation_point(
@@ -47,8 +44,7 @@ def find_truncation_point(
         for frame in walk.frames(index.offsets.floor(offset).position):
             header = frame.header
             if header.next_offset > offset:
-                is_compacted = bool(header.leader_flags & COMPACTED)
-                return TruncationPoint(segment.base_offset, frame.position, header.base_offset, is_compacted)
+                return TruncationPoint(segment.base_offset, frame.position, header.base_offset)
     except BadFrameError as bad:
         raise corrupt(segment, bad.position, bad.reason) from bad
     return TruncationPoint(segment.base_offset, segment.size, segment.next_offset)

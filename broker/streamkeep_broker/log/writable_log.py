@@ -14,7 +14,7 @@ from streamkeep_broker.log.readable_log import ReadableLog
 from streamkeep_broker.log.recent_frames import RecentFrames
 from streamkeep_broker.log.segment import Segment
 from streamkeep_common.errors import InvalidBatchError, StorageFailedError
-from streamkeep_common.records.frame import FRAME_HEADER_BYTES, TOMBSTONES_DROPPED, FrameHeader, stamp
+from streamkeep_common.records.frame import COMPACTED, FRAME_HEADER_BYTES, FrameHeader, stamp
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 
@@ -130,8 +130,8 @@ class WritableLog(ReadableLog):
                 epoch = header.leader_epoch
                 self.leader_epochs.note_record(epoch, header.base_offset)
             self.producers.take_in(header)
-            if header.leader_flags & TOMBSTONES_DROPPED:
-                self.compacted = self.compacted._replace(dropped_end=header.next_offset)
+            if header.leader_flags & COMPACTED:
+                self.compacted = self.compacted.with_frame(header)
                 self._is_extent_unsaved = True
 
     def _write(self, frame: bytes, next_offset: int, timestamp_ms: int) -> None:

@@ -44,8 +44,6 @@ class FollowerProgress:
         now_s: float,
     ) -> None:
         self.broker_epoch = broker_epoch
-        self.lacks_tombstones = False
-        """Compaction has dropped some here that it had not copied yet."""
         self.caught_up_s = now_s
         self.begin(
             log_end_offset,
@@ -65,6 +63,8 @@ class FollowerProgress:
         now_s: float,
     ) -> None:
         """A new subscription. It may begin below what was acknowledged, if the follower has lost records."""
+        self.lacks_tombstones = False
+        """Since this subscription began, compaction has dropped some that the follower had not copied."""
         self.log_start_offset = log_start_offset
         self.log_end_offset = log_end_offset
         self.flushed_end_offset = flushed_end_offset

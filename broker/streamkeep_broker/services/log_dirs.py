@@ -46,5 +46,5 @@ def _replica(log: PartitionLog) -> LogDirReplica:
         high_watermark=log.high_watermark,
         flushed_end_offset=log.flushed_end_offset,
         log_end_offset=log.log_end_offset,
-        compacted_end=log.compacted.cleaned_end,
+        compacted_end=log.compacted.compacted_end,
     )

@@ -67,7 +67,7 @@ class ReplicaHashesService:
         answer.log_start_offset = log.log_start_offset
         answer.high_watermark = log.high_watermark
         answer.log_end_offset = log.log_end_offset
-        answer.compacted_end = log.compacted.cleaned_end
+        answer.compacted_end = log.compacted.compacted_end
         return answer
 
     async def _hash_values(self, partition: Partition, item: HashReplica) -> HashedFrames:

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from streamkeep_common.errors import BatchTooLargeError
-from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_RECORDS_PER_BATCH, MAX_SEQUENCE
+from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_RECORDS_BYTES, MAX_RECORDS_PER_BATCH, MAX_SEQUENCE
 from streamkeep_common.records.codecs import Codec, codec_of, compress
 from streamkeep_common.records.decode import decode_batch
 from streamkeep_common.records.encode import serialize_records, split_timestamps
@@ -62,8 +62,8 @@ def compacted_frame(
         base_ms, max_ms, deltas = split_timestamps(timestamps_ms, len(values))
         pieces = serialize_records(values, keys, deltas, headers)
         is_dense = len(values) == next_offset - base_offset
-        payload = compress(codec, b"".join([*pieces, b"" if is_dense else _places(base_offset, offsets)]))
-    _check_size(payload)
+        records = b"".join([*pieces, b"" if is_dense else _places(base_offset, offsets)])
+        payload = _compress(codec, records)
     produced = (
         codec,
         next_offset - base_offset - 1,
@@ -84,9 +84,11 @@ def compacted_frame(
     return pack_header(FrameHeader(*stamped, 0, *produced, checksum, len(payload))) + payload
 
 
-def _check_size(payload: bytes) -> None:
-    if FRAME_HEADER_BYTES + len(payload) > MAX_BATCH_BYTES:
-        raise BatchTooLargeError(f"the batch takes {len(payload)} bytes and its header")
+def _compress(codec: Codec, records: bytes) -> bytes:
+    payload = compress(codec, records)
+    if len(records) > MAX_RECORDS_BYTES or FRAME_HEADER_BYTES + len(payload) > MAX_BATCH_BYTES:
+        raise BatchTooLargeError(f"the records take {len(records)} bytes, and {len(payload)} when stored")
+    return payload
 
 
 def _places(base_offset: int, offsets: Sequence[int]) -> bytes:

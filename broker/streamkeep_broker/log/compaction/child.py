@@ -2,8 +2,7 @@
 RATE`.
 
 It reads a task as a line of JSON, and an empty line for each further result; it writes each result as a
-line. It is as nice as can be, and ends when its standard input does, and so with its broker, however that
-dies.
+line. It ends when its standard input does, and so with its broker, however that dies.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ class Pace:
             return
         now_s = self._clock.monotonic()
         if self.rate_bytes > 0:
-            self._paid_until_s = max(self._paid_until_s, now_s) + self._since_look / self.rate_bytes
+            self._paid_until_s = max(self._paid_until_s + self._since_look / self.rate_bytes, now_s)
         self._since_look = 0
         # Nothing is asked while work is under way: what can be read then is the end.
         if select.select([sys.stdin.fileno()], [], [], max(0.0, self._paid_until_s - now_s))[0]:
@@ -65,7 +64,7 @@ def results_of(line: bytes, pace: Pace) -> Iterator[dict[str, Any]]:
 
 def main() -> None:
     """Until nobody asks any more."""
-    os.nice(19)
+    os.setpgid(0, 0)  # a signal from the terminal is for the broker, which then ends this process
     pace = Pace(int(sys.argv[1]))
     results: Iterator[dict[str, Any]] = iter(())
     while line := sys.stdin.buffer.readline():

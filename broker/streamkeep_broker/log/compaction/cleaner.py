@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing
 from typing import NamedTuple, Protocol
 
@@ -19,11 +19,14 @@ from streamkeep_broker.log.compaction.due import (
     WORTHWHILE_BYTES,
     Share,
     count_cleanable,
+    group_segments,
     share_of,
 )
-from streamkeep_broker.log.compaction.heavy_work import HeavyWork
+from streamkeep_broker.log.compaction.heavy_work import HeavyWork, WorkEndedError
+from streamkeep_broker.log.compaction.segment_frames import file_of
 from streamkeep_broker.log.compaction.tasks import CLEAN, DAMAGED
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.log.segment import Segment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
 from streamkeep_common.seams import Clock
@@ -45,7 +48,9 @@ class Logs(Protocol):
         """Of the file system that the log is on."""
         ...
 
-    async def replace_segments(self, log: PartitionLog, cleaned: CleanedSegment) -> None:
+    async def replace_segments(
+        self, log: PartitionLog, cleaned: CleanedSegment, replaced: Sequence[Segment]
+    ) -> None:
         """Put what was written in its place. Raises StreamkeepError."""
         ...
 
@@ -77,6 +82,7 @@ class Cleaner:
         self._logs = logs
         self._heavy_work = heavy_work
         self._clock = clock
+        self._time = RetentionClock(clock)
         self._settings = settings
         self._task: asyncio.Task[None] | None = None
         self.on_pass: Callable[[Passed], None] = _nobody_counts
@@ -103,23 +109,34 @@ class Cleaner:
 
     async def clean_due(self) -> None:
         """One pass over each log that is due now, those first of which the most is new."""
-        due = [
-            each for log in list(self._logs) if log.settings.compacts and (each := await self.look_at(log))
-        ]
+        due = [each for log in list(self._logs) if (each := await self.look_at(log))]
         for each in sorted(due, key=lambda each: -each.share.ratio):
-            self.current = each.log
+            log = each.log
+            if log.cleaning.lock.locked() or not log.still_has(each.segments):
+                continue
+            self.current = log
             try:
-                await self.clean(each)
+                async with log.cleaning.lock:
+                    await self.clean(each)
             except (StreamkeepError, OSError) as error:
-                _logger.warning("%s was not compacted, which is tried again: %s", each.log.name, error)
+                _logger.warning("%s was not compacted, which is tried again: %s", log.name, error)
             finally:
                 self.current = None
 
     async def look_at(self, log: PartitionLog) -> Due | None:
-        """What is to be done with it now. A segment that is written is closed first, if that is worth it."""
-        if log.defects or log.is_suspended:
+        """The pass that the log needs now, if any. The active segment is rolled if that is worth it."""
+        if not log.settings.compacts or log.defects or log.is_suspended:
             return None
-        now_ms, settings = self._clock.now_ms(), log.settings
+        now_ms = self._time.now_ms()
+        try:
+            waits = log.settings.max_compaction_lag_ms != NO_BOUND and await self._has_waited(log, now_ms)
+            return self._due(log, now_ms, waits=waits)
+        except (StreamkeepError, OSError) as error:  # it must not hold up the other logs
+            _logger.warning("%s was not checked for compaction, which is tried again: %s", log.name, error)
+            return None
+
+    def _due(self, log: PartitionLog, now_ms: int, *, waits: bool) -> Due | None:
+        settings = log.settings
         sealed = log.sealed_segments()
         count = count_cleanable(
             sealed,
@@ -129,12 +146,13 @@ class Cleaner:
             min_compaction_lag_ms=settings.min_compaction_lag_ms,
         )
         share = share_of(sealed[:count], log.compacted.cleaned_end)
-        waits = settings.max_compaction_lag_ms != NO_BOUND and await self._has_waited(log, now_ms)
-        if share.dirty_bytes and (waits or share.ratio >= settings.min_cleanable_ratio):
+        is_dirty = share.dirty_bytes and (waits or share.ratio >= settings.min_cleanable_ratio)
+        if is_dirty or (count and _has_expired_tombstones(log, now_ms)):
             return Due(log, sealed[:count], share)
         whole = share_of(log.segments, log.compacted.cleaned_end)
         is_much = log.segments[-1].size >= WORTHWHILE_BYTES and whole.ratio >= settings.min_cleanable_ratio
-        if (waits or is_much) and log.begin_segment():
+        # While sealed segments wait for the minimum lag, each check would add another small one.
+        if (waits or is_much) and count == len(sealed) and log.begin_segment():
             self._logs.request_flush(log, unhurried=True)
         return None
 
@@ -155,55 +173,75 @@ class Cleaner:
             raise DiskFullError(
                 f"a segment is written anew before the old one goes: {needed} bytes are needed"
             )
-        removed = read = written = 0
         try:
-            async with aclosing(self._results(due)) as results:
-                async for cleaned in results:
-                    await self._logs.replace_segments(log, cleaned)
-                    removed += cleaned.removed_records
-                    read += cleaned.read_bytes
-                    written += cleaned.size
+            passed = await self._rewrite(due)
         except Exception:  # when the broker stops, the next start removes it
             await self._logs.discard_cleaned(log)
             raise
-        self.on_pass(Passed(removed, read, written))
+        self.on_pass(passed)
         _logger.info(
             "%s is compacted up to offset %d: %d records went, %d of %d bytes are left, in %.1f s",
             log.name,
             log.compacted.cleaned_end,
-            removed,
-            written,
-            read,
+            passed.removed_records,
+            passed.written_bytes,
+            passed.read_bytes,
             self._clock.monotonic() - began_s,
         )
 
-    async def _results(self, due: Due) -> AsyncGenerator[CleanedSegment, None]:
-        task = self._task_of(due)
+    async def _rewrite(self, due: Due) -> Passed:
+        """Swap in each cleaned segment as soon as it is written."""
+        log, task, remaining = due.log, self._task_of(due), due.segments
+        done: list[CleanedSegment] = []
         async with aclosing(self._heavy_work.do({"kind": CLEAN, "task": task.as_fields()})) as results:
             async for result in results:
+                if not log.settings.compacts or not log.still_has(remaining):
+                    raise WorkEndedError("its segments or its cleanup_policy have changed meanwhile")
                 if DAMAGED in result:
-                    if set(due.segments) <= set(due.log.segments) and not due.log.is_suspended:
-                        due.log.on_damage(result[DAMAGED])
-                    raise StorageFailedError(f"{due.log.path}: {result[DAMAGED]}")
-                yield CleanedSegment(**result)
+                    log.on_damage(result[DAMAGED])
+                    raise StorageFailedError(f"{log.path}: {result[DAMAGED]}")
+                cleaned = CleanedSegment(**result)
+                count = len(cleaned.base_offsets)
+                log.cleaning.may_have_tombstones |= cleaned.has_tombstones
+                await self._logs.replace_segments(log, cleaned, remaining[:count])
+                remaining = remaining[count:]
+                done.append(cleaned)
+        log.cleaning.cleaned_at_ms = task.now_ms
+        log.cleaning.may_have_tombstones = any(each.has_tombstones for each in done)
+        return Passed(
+            removed_records=sum(each.removed_records for each in done),
+            read_bytes=sum(each.read_bytes for each in done),
+            written_bytes=sum(each.size for each in done),
+        )
 
     def _task_of(self, due: Due) -> CleaningTask:
         log, segments = due.log, due.segments
         end_offset, copied_up_to = segments[-1].next_offset, log.copied_up_to()
-        last_batches = [state.batches[-1].base_offset for state in log.producers.by_id.values()]
+        groups = group_segments(segments, log.largest_timestamp_ms, log.settings)
         return CleaningTask(
             directory=str(log.path),
-            segments=[(segment.base_offset, segment.size) for segment in segments],
+            groups=[[file_of(segment) for segment in segments[group]] for group in groups],
             cleaned_end=max(log.compacted.cleaned_end, segments[0].base_offset),
-            end_offset=end_offset,
             map_bytes=self._settings.compaction_map_bytes,
-            segment_bytes=log.settings.segment_bytes,
             interval_bytes=log.settings.index_interval_bytes,
-            now_ms=self._clock.now_ms(),
+            now_ms=self._time.now_ms(),
             delete_retention_ms=log.settings.delete_retention_ms,
             drop_below=end_offset if copied_up_to is None else copied_up_to,
-            last_batches=[offset for offset in last_batches if offset < end_offset],
+            live_producers=list(log.producers.by_id),
         )
+
+
+def _has_expired_tombstones(log: PartitionLog, now_ms: int) -> bool:
+    """Whether a pass could drop all tombstones of the clean part, so that they also leave an idle log."""
+    state, cleaned_end, copied_up_to = log.cleaning, log.compacted.cleaned_end, log.copied_up_to()
+    if state.cleaned_at_ms is None:
+        state.cleaned_at_ms = now_ms
+    return (
+        state.may_have_tombstones
+        and cleaned_end > log.log_start_offset
+        and now_ms - state.cleaned_at_ms >= log.settings.delete_retention_ms
+        and (copied_up_to is None or copied_up_to >= cleaned_end)
+    )
 
 
 def _nobody_counts(_passed: Passed) -> None:

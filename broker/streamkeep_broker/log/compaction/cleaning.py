@@ -10,13 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
 from streamkeep_broker.log.compaction.replacement import cleaned_path
 from streamkeep_broker.log.compaction.rewriter import Rewriter, Rules
-from streamkeep_broker.log.compaction.segment_frames import Pace, frames_of
+from streamkeep_broker.log.compaction.segment_frames import Pace, SegmentFile, frames_of
 from streamkeep_broker.log.files import INDEX_SUFFIX, LOG_SUFFIX, TIME_INDEX_SUFFIX
 from streamkeep_broker.log.frame_walk import Frame, FrameWalk
 from streamkeep_broker.log.segment_index import SegmentIndex
@@ -31,20 +33,18 @@ SYNC_BYTES = 4 * MIB
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CleaningTask:
-    """A pass: which files of a log, and by which rules. `segments` are base offsets and sizes, all sealed."""
+    """A pass: which files of a log, and by which rules."""
 
     directory: str
-    segments: Sequence[tuple[int, int]]
+    groups: Sequence[Sequence[SegmentFile]]
+    """Sealed and committed segments, from the log's first on. Each group becomes one segment."""
     cleaned_end: int
-    end_offset: int
-    """Nothing at or past it is looked at: it may not be acknowledged yet, or is too young."""
     map_bytes: int
-    segment_bytes: int
     interval_bytes: int
     now_ms: int
     delete_retention_ms: int
     drop_below: int
-    last_batches: Sequence[int]
+    live_producers: Sequence[int]
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -57,8 +57,8 @@ class CleanedSegment:
     base_offsets: Sequence[int]
     end_offset: int
     size: int
-    cleaned_end: int
-    """Up to where the log is clean once this segment counts, and all before it."""
+    mapped_end: int
+    """The records below this offset have superseded older ones in this pass."""
     dropped_end: int
     """Below, tombstones are missing, since this pass or an earlier one."""
     newly_dropped_end: int
@@ -67,59 +67,55 @@ class CleanedSegment:
     largest_timestamp_offset: int
     removed_records: int
     read_bytes: int
+    has_tombstones: bool
+
+    @property
+    def extent(self) -> Extent:
+        """How far the log is compacted once this segment and those before it are in place."""
+        return Extent(min(self.end_offset, self.mapped_end), self.dropped_end, self.mapped_end)
 
 
 def clean(disk: Disk, task: CleaningTask, pace: Pace) -> Iterator[CleanedSegment]:
     """Each cleaned segment when it is durable, from the log's beginning on. Raises OSError; BadFrameError and
     CorruptDataError for what is damaged."""
     latest = LatestOffsets(max_bytes=task.map_bytes)
-    mapped_end = _learn(disk, task, latest, pace)
-    rules = Rules(task.now_ms, task.delete_retention_ms, task.drop_below, frozenset(task.last_batches))
-    for group in _groups(task, mapped_end):
-        yield _Cleaning(disk, task, group, mapped_end, pace).run(Rewriter(latest, rules))
+    last_batches = dict.fromkeys(task.live_producers, 0)
+    mapped_end = _learn(disk, task, latest, last_batches, pace)
+    rules = Rules(task.now_ms, task.delete_retention_ms, task.cleaned_end, task.drop_below, last_batches)
+    for group in task.groups:
+        if mapped := [segment for segment in group if segment[0] < mapped_end]:
+            yield _Cleaning(disk, task, mapped, mapped_end, pace).run(Rewriter(latest, rules))
 
 
-def _learn(disk: Disk, task: CleaningTask, latest: LatestOffsets, pace: Pace) -> int:
-    """Where each key stands last, up to the offset that is returned."""
+def _learn(
+    disk: Disk, task: CleaningTask, latest: LatestOffsets, last_batches: dict[int, int], pace: Pace
+) -> int:
+    """Find the last offset of each key and the last batch of each live producer in the dirty part, up to the
+    offset that is returned. A producer's later batches do not count: they may still be truncated."""
     learned = task.cleaned_end
-    for number, (base_offset, size) in enumerate(task.segments):
-        following = task.segments[number + 1][0] if number + 1 < len(task.segments) else task.end_offset
-        if following <= task.cleaned_end:
+    for segment in chain.from_iterable(task.groups):
+        if segment[1] <= task.cleaned_end:
             continue
-        for walk, frame in frames_of(disk, Path(task.directory), base_offset, size, pace):
+        for walk, frame in frames_of(disk, Path(task.directory), segment, pace):
             header = frame.header
             if header.next_offset <= task.cleaned_end:
                 continue
-            if header.next_offset > task.end_offset:
-                return learned
             if not header.attributes & (CONTROL | TRANSACTIONAL) and header.record_count:
-                columns = decode_batch(walk.batch(frame), check=False)
-                if not latest.has_room(len(columns)):
+                if not latest.has_room(header.record_count):
                     return learned
+                columns = decode_batch(walk.batch(frame), check=False)
                 latest.take_in(columns.keys or [None] * len(columns), columns.offsets)
+            if header.producer_id in last_batches and not header.attributes & CONTROL:
+                last_batches[header.producer_id] = header.base_offset
             learned = header.next_offset
     return learned
-
-
-def _groups(task: CleaningTask, mapped_end: int) -> Iterator[list[tuple[int, int]]]:
-    """Segments that become one: small ones are joined up to the size that the topic's segments have."""
-    group: list[tuple[int, int]] = []
-    for segment in task.segments:
-        if segment[0] >= mapped_end:
-            break
-        if group and sum(size for _, size in group) + segment[1] > task.segment_bytes:
-            yield group
-            group = []
-        group.append(segment)
-    if group:
-        yield group
 
 
 class _Cleaning:
     """One segment that is written."""
 
     def __init__(
-        self, disk: Disk, task: CleaningTask, group: Sequence[tuple[int, int]], mapped_end: int, pace: Pace
+        self, disk: Disk, task: CleaningTask, group: Sequence[SegmentFile], mapped_end: int, pace: Pace
     ) -> None:
         self._disk = disk
         self._task = task
@@ -140,8 +136,8 @@ class _Cleaning:
         self._disk.remove_file(path)
         file = self._disk.open(path, create=True)
         try:
-            for base, size in self._group:
-                for walk, frame in frames_of(self._disk, self._directory, base, size, self._pace):
+            for segment in self._group:
+                for walk, frame in frames_of(self._disk, self._directory, segment, self._pace):
                     self._write(file, self._left_of(rewriter, walk, frame))
             self._write(file, rewriter.finish())
             self._flush(file)
@@ -149,16 +145,17 @@ class _Cleaning:
             file.close()
         self._write_indexes(base_offset)
         return CleanedSegment(
-            base_offsets=[base for base, _ in self._group],
+            base_offsets=[base for base, _, _ in self._group],
             end_offset=self._next_offset,
             size=self._size,
-            cleaned_end=min(self._next_offset, self._mapped_end),
+            mapped_end=self._mapped_end,
             dropped_end=self._dropped_end,
             newly_dropped_end=rewriter.tombstones_dropped_end,
             largest_timestamp_ms=self._index.largest.timestamp_ms,
             largest_timestamp_offset=self._index.largest.offset,
             removed_records=rewriter.removed,
-            read_bytes=sum(size for _, size in self._group),
+            read_bytes=sum(size for _, _, size in self._group),
+            has_tombstones=rewriter.has_tombstones,
         )
 
     def _left_of(self, rewriter: Rewriter, walk: FrameWalk, frame: Frame) -> list[bytes]:

@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
+from streamkeep_broker.log.offset_index import MAX_RELATIVE_OFFSET
+from streamkeep_broker.log.retention import FOR_EVER
+from streamkeep_broker.log.time_index import NO_TIMESTAMP
 from streamkeep_common.limits import MIB
+from streamkeep_common.settings import TopicSettings
 
 NO_BOUND = -1
 
@@ -20,6 +24,9 @@ class SegmentExtent(Protocol):
     def size(self) -> int: ...
 
     @property
+    def base_offset(self) -> int: ...
+
+    @property
     def next_offset(self) -> int: ...
 
 
@@ -28,7 +35,6 @@ class Share(NamedTuple):
 
     dirty_bytes: int
     total_bytes: int
-    dirty_segments: int
 
     @property
     def ratio(self) -> float:
@@ -56,4 +62,28 @@ def count_cleanable(
 def share_of(segments: Sequence[SegmentExtent], cleaned_end: int) -> Share:
     """Of these segments."""
     dirty = [segment.size for segment in segments if segment.next_offset > cleaned_end]
-    return Share(sum(dirty), sum(segment.size for segment in segments), len(dirty))
+    return Share(sum(dirty), sum(segment.size for segment in segments))
+
+
+def group_segments(
+    segments: Sequence[SegmentExtent], largest_timestamp_ms: Callable[[int], int], settings: TopicSettings
+) -> list[slice]:
+    """The runs of segments that each become one, within `segment_bytes` and the offsets that an index holds.
+
+    Retention by age goes by a segment's newest record. Where it applies, only segments of the same period of
+    time are joined; otherwise old records would move into a young segment at every pass and never expire.
+    """
+    expires = settings.deletes and settings.retention_ms != FOR_EVER
+    period_ms = max(1, min(settings.segment_ms, settings.retention_ms))
+    groups: list[slice] = []
+    first = size = 0
+    periods: set[int] = set()
+    for number, segment in enumerate(segments):
+        time_ms = largest_timestamp_ms(number) if expires else NO_TIMESTAMP
+        period = set() if time_ms == NO_TIMESTAMP else {time_ms // period_ms}
+        size, periods = size + segment.size, periods | period
+        span = segment.next_offset - segments[first].base_offset
+        if number and (size > settings.segment_bytes or span > MAX_RELATIVE_OFFSET or len(periods) > 1):
+            groups.append(slice(first, number))
+            first, size, periods = number, segment.size, period
+    return [*groups, slice(first, len(segments))]

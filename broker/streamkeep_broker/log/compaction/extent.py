@@ -1,54 +1,103 @@
-"""How far a log was compacted, and the small file that remembers it. Pure but for reading and writing
-that."""
+"""How far a log was compacted, and the two small files that remember it.
+
+One file is written by this replica's own swaps, the other by the flush of compacted frames that it copies
+from a leader. The two writers run at the same time, so neither may overwrite the other's file.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 from streamkeep_broker.log.files import (
     COMPACTION_NAME,
+    COPIED_COMPACTION_NAME,
     MAX_OFFSET,
     OFFSET_DIGITS,
     UnreadableFileError,
     read_beside,
 )
+from streamkeep_broker.log.frame_walk import Frame
 from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
+from streamkeep_broker.log.segment import Segment
+from streamkeep_broker.log.segment_scan import SegmentScan
+from streamkeep_common.records.frame import COMPACTED, TOMBSTONES_DROPPED, FrameHeader
 from streamkeep_common.seams import Disk
 
-_TITLE = "streamkeep compaction 1: cleaned up to, tombstones dropped up to"
+_TITLE = "streamkeep compaction 1: cleaned end, dropped end, compacted end"
 
 
 class Extent(NamedTuple):
-    """Both are offsets; 0 = never."""
+    """Three offsets; 0 = never."""
 
     cleaned_end: int
-    """Below, no key stands twice, and what is new stands behind. Too low costs a longer pass, no record."""
+    """Below it, this replica's cleaner has left no key twice. The dirty part of the log begins here."""
     dropped_end: int
-    """Below, tombstones may be missing. Whoever has only older records must not go on from there: it would
-    keep what was deleted. Too high costs a copy, no record."""
+    """Below it, tombstones may be missing. A follower whose log ends below it would keep deleted keys."""
+    compacted_end: int
+    """Below it, records may be missing or may have superseded missing ones, whichever replica removed them.
+    Everything below it was committed."""
+
+    def merged(self, other: Extent) -> Extent:
+        return Extent._make(map(max, self, other))
+
+    def with_frame(self, header: FrameHeader) -> Extent:
+        """The extent of a log that also holds this frame."""
+        if not header.leader_flags & COMPACTED:
+            return self
+        dropped_end = header.next_offset if header.leader_flags & TOMBSTONES_DROPPED else 0
+        return self.merged(Extent(0, dropped_end, header.next_offset))
 
 
-NEVER = Extent(0, 0)
+NEVER = Extent(0, 0, 0)
 
 
-def read_extent(disk: Disk, directory: Path) -> Extent | None:
-    """What was written last, NEVER if nothing was, None if it is damaged. Raises OSError."""
-    path = directory / COMPACTION_NAME
+def encode_extent(extent: Extent) -> bytes:
+    """The content of either file."""
+    return seal([_TITLE, *map(str, extent)])
+
+
+def recover_extent(
+    disk: Disk, directory: Path, segments: Sequence[Segment], *, scanned: Extent, notes: list[str]
+) -> Extent:
+    """The extent of a log that is being opened, made durable. `scanned` is that of the frames that recovery
+    has read, which a crash may have left without their file. Blocking; raises OSError."""
+    own, copied = (_read(disk, directory / name) for name in (COMPACTION_NAME, COPIED_COMPACTION_NAME))
+    stored = (own or NEVER).merged(copied or NEVER)
+    is_damaged = own is None or copied is None
+    if is_damaged:
+        notes.append(f"{directory}: how far it is compacted cannot be read; built again from the log")
+        scanned = _of_frames(segments)
+    # Offsets that were cut off will be written again, and must not count as clean then.
+    extent = Extent._make(min(offset, segments[-1].next_offset) for offset in stored.merged(scanned))
+    if is_damaged or extent != stored:
+        disk.write_file(directory / COMPACTION_NAME, encode_extent(extent))
+        disk.remove_file(directory / COPIED_COMPACTION_NAME)
+        disk.sync_directory(directory)
+    return extent
+
+
+def _of_frames(segments: Sequence[Segment]) -> Extent:
+    extent = NEVER
+    for segment in segments:
+        for item in SegmentScan(segment.file, size=segment.size, base_offset=segment.base_offset).items():
+            if isinstance(item, Frame):
+                extent = extent.with_frame(item.header)
+    return extent
+
+
+def _read(disk: Disk, path: Path) -> Extent | None:
+    """NEVER if there is no such file, None if it is damaged."""
     if not disk.exists(path):
         return NEVER
     try:
         title, *numbers = unseal(read_beside(disk, path)) or [""]
     except (BrokenSealError, UnreadableFileError):
         return None
-    if title != _TITLE or len(numbers) != 2 or not all(map(_is_offset, numbers)):
+    if title != _TITLE or len(numbers) != len(NEVER) or not all(map(_is_offset, numbers)):
         return None
-    return Extent(int(numbers[0]), int(numbers[1]))
-
-
-def encode_extent(extent: Extent) -> bytes:
-    """The file."""
-    return seal([_TITLE, *map(str, extent)])
+    return Extent._make(map(int, numbers))
 
 
 def _is_offset(text: str) -> bool:

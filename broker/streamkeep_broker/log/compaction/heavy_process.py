@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
+import os
 import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncGenerator, Mapping
+from contextlib import suppress
 from typing import Any
 
 from streamkeep_broker.log.compaction.child import ENDED, FAILED
@@ -19,9 +20,8 @@ from streamkeep_broker.log.compaction.heavy_work import Fields, WorkEndedError
 from streamkeep_common.limits import MIB
 
 MODULE = "streamkeep_broker.log.compaction.child"
+NICENESS = 19
 MAX_LINE_BYTES = 64 * MIB
-
-_logger = logging.getLogger(__name__)
 
 
 class HeavyProcess:
@@ -56,16 +56,17 @@ class HeavyProcess:
             await process.wait()
 
     async def _start(self) -> Process:
-        # -P: no module of the directory where we are. A session of its own: a signal from the terminal is
-        # for the broker, which then ends this process.
+        # -P: import no module from the working directory. The child stays in the broker's session, because
+        # Linux shares the processor evenly between sessions (autogroup), whatever their nice values are.
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", MODULE, str(self._rate_bytes)),
             stdin=PIPE,
             stdout=PIPE,
             limit=MAX_LINE_BYTES,
-            start_new_session=True,
         )
         self._processes.add(process)
+        with suppress(ProcessLookupError):  # its first answer will tell that it has died
+            os.setpriority(os.PRIO_PROCESS, process.pid, NICENESS)  # from here, so that its imports count too
         return process
 
     async def _ask(self, process: Process, line: bytes) -> Mapping[str, Any]:

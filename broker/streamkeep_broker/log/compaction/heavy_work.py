@@ -1,9 +1,9 @@
 """Work on many records, which must not be done beside the event loop: one busy thread there makes a timer
 of 2 ms late by as much again, and by twenty times that now and then.
 
-`HeavyWork` is the seam: a broker has one child process for it (`child`), tests and the simulator do it on a
-worker. A piece of work is a task of plain values, and yields results of plain values, each when it is asked
-for.
+`HeavyWork` is the seam: a broker starts a child process for each piece (`child`), tests and the simulator
+use a worker. A piece of work is a task of plain values, and yields results of plain values, each when it is
+asked for.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class WorkEndedError(StorageFailedError):
 
 
 class HeavyWork(Protocol):
-    """Does one piece after the other."""
+    """The cleaner and the scrubber each give it one piece at a time."""
 
     def do(self, task: Fields) -> AsyncGenerator[Fields, None]:
         """The results of a task, one at a time; the next is worked out when it is asked for. Raises

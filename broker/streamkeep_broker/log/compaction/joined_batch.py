@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from streamkeep_common.limits import KIB, MAX_HEADERS_PER_BATCH, MAX_RECORDS_PER_BATCH
+from streamkeep_common.errors import BatchTooLargeError
+from streamkeep_common.limits import KIB, MAX_HEADERS_PER_BATCH, MAX_RECORDS_PER_BATCH, MAX_SEQUENCE
 from streamkeep_common.records import FrameHeader, RecordColumns, codec_of
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_common.records.frame import TOMBSTONE_TIME
 
 FULL_BYTES = 512 * KIB
-"""Of keys and values, before compression: nothing more is added."""
+"""Of keys, values and headers, before compression: nothing more is added."""
 
 LARGEST_BYTES = 1024 * KIB
 """What would be larger begins a frame of its own."""
@@ -51,13 +52,15 @@ class JoinedBatch:
     def is_full(self) -> bool:
         return self._size >= FULL_BYTES
 
-    def takes(self, header: FrameHeader, columns: RecordColumns, tombstones_ms: int) -> bool:
+    def takes(
+        self, header: FrameHeader, columns: RecordColumns, indexes: Sequence[int], tombstones_ms: int
+    ) -> bool:
         """Whether the next batch may be joined. Tombstones that were met at different times stand apart."""
         return (
             header.leader_epoch == self._leader_epoch
             and header.next_offset - self.base_offset <= MAX_RECORDS_PER_BATCH
             and (not tombstones_ms or self._tombstones_ms in (0, tombstones_ms))
-            and self._size + _size(columns) <= LARGEST_BYTES
+            and self._size + _size(columns, indexes) <= LARGEST_BYTES
             and self._header_count + _count(columns) <= MAX_HEADERS_PER_BATCH
         )
 
@@ -85,26 +88,42 @@ class JoinedBatch:
         self._keys += [keys[index] for index in indexes]
         self._values += [columns.values[index] for index in indexes]
         self._timestamps_ms += [columns.timestamps_ms[index] for index in indexes]
-        self._size += sum(len(keys[index] or b"") + len(columns.values[index] or b"") for index in indexes)
-        self._codec = codec_of(header.attributes)
+        self._size += _size(columns, indexes)
+        self._codec = codec_of(header.attributes) or self._codec  # what was compressed stays so
         if columns.headers:
             self._add_headers(columns, indexes, first)
 
-    def frame(self) -> bytes:
-        """All of it. BatchTooLargeError if it has no room."""
+    def frames(self) -> list[bytes]:
+        """One frame, unless a batch of the greatest size has grown: by offset deltas, or by a weaker
+        compression than its producer's. Raises BatchTooLargeError if a single record has no room."""
+        return self._frames(0, len(self._values))
+
+    def _frames(self, first: int, end: int) -> list[bytes]:
+        try:
+            return [self._frame(first, end)]
+        except BatchTooLargeError:
+            if end - first < 2:
+                raise
+        middle = (first + end) // 2
+        return self._frames(first, middle) + self._frames(middle, end)
+
+    def _frame(self, first: int, end: int) -> bytes:
+        """The frame for the records with the indexes from `first` to `end` - 1."""
+        base_offset = self._offsets[first] if first else self.base_offset
         flags, time_ms = self._flags, self._append_time_ms
         if self._tombstones_ms:
             flags, time_ms = flags | TOMBSTONE_TIME, self._tombstones_ms
         stamp = self._stamp or Stamp(self._leader_epoch, time_ms)
+        sequence = stamp.base_sequence + base_offset - self.base_offset if stamp.producer_id else 0
         return compacted_frame(
-            self.base_offset,
-            self.next_offset,
-            stamp._replace(leader_flags=flags),
-            offsets=self._offsets,
-            keys=self._keys,
-            values=self._values,
-            timestamps_ms=self._timestamps_ms,
-            headers=self._headers,
+            base_offset,
+            self._offsets[end] if end < len(self._offsets) else self.next_offset,
+            stamp._replace(leader_flags=flags, append_time_ms=time_ms, base_sequence=sequence & MAX_SEQUENCE),
+            offsets=self._offsets[first:end],
+            keys=self._keys[first:end],
+            values=self._values[first:end],
+            timestamps_ms=self._timestamps_ms[first:end],
+            headers={index - first: pairs for index, pairs in self._headers.items() if first <= index < end},
             codec=self._codec,
         )
 
@@ -116,9 +135,13 @@ class JoinedBatch:
                 self._header_count += len(pairs)
 
 
-def _size(columns: RecordColumns) -> int:
-    keys = columns.keys or ()
-    return sum(len(value) for value in columns.values if value) + sum(len(key) for key in keys if key)
+def _size(columns: RecordColumns, indexes: Sequence[int]) -> int:
+    keys, values = columns.keys or (), columns.values
+    size = sum(len(keys[index] or b"") + len(values[index] or b"") for index in indexes)
+    if columns.headers:
+        pairs = (pair for index in indexes for pair in columns.headers.get(index, ()))
+        size += sum(len(name) + len(value or b"") for name, value in pairs)
+    return size
 
 
 def _count(columns: RecordColumns) -> int:

@@ -15,7 +15,7 @@ from typing import Any
 from crc32c import crc32c
 
 from streamkeep_broker.log.compaction.latest_offsets import ENTRY_BYTES, known_as
-from streamkeep_broker.log.compaction.segment_frames import frames_of
+from streamkeep_broker.log.compaction.segment_frames import SegmentFile, frames_of
 from streamkeep_common.records import CONTROL, RecordColumns, decode_batch
 from streamkeep_common.seams import Disk
 
@@ -26,10 +26,10 @@ MOST_PARTS = 4**6
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastValuesTask:
-    """Which part of a log. `segments` are base offsets and sizes."""
+    """Which part of a log."""
 
     directory: str
-    segments: Sequence[tuple[int, int]]
+    segments: Sequence[SegmentFile]
     from_offset: int
     to_offset: int
     map_bytes: int
@@ -54,8 +54,8 @@ def _digest(
     """How many keys of that part have a value, and the sum of their hashes; None if they do not fit
     memory."""
     last: dict[bytes | None, int] = {}
-    for base_offset, size in task.segments:
-        for walk, frame in frames_of(disk, Path(task.directory), base_offset, size, pace):
+    for segment in task.segments:
+        for walk, frame in frames_of(disk, Path(task.directory), segment, pace):
             header = frame.header
             if (
                 header.next_offset <= task.from_offset

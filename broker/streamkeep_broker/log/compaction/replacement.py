@@ -27,9 +27,10 @@ from streamkeep_broker.log.files import (
     read_beside,
 )
 from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
+from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.seams import Disk
 
-_TITLE = "streamkeep replace-segments 1: first base offset, end offset, cleaned end, dropped end"
+_TITLE = "streamkeep replace-segments 1: first base offset, end offset, extent"
 
 
 class Replacement(NamedTuple):
@@ -47,24 +48,33 @@ def cleaned_path(directory: Path, base_offset: int, suffix: str) -> Path:
     return path.with_name(path.name + CLEANED_SUFFIX)
 
 
-def order_replacement(disk: Disk, directory: Path, replacement: Replacement) -> None:
-    """From now on the compacted segment counts. Raises OSError, and then nothing has happened."""
+def order_replacement(disk: Disk, directory: Path, replacement: Replacement, *, size: int) -> None:
+    """From now on the compacted segment counts. Raises StorageFailedError unless its file has `size` bytes.
+    After an OSError the order may be on disk or not, and has to be withdrawn."""
+    path = cleaned_path(directory, replacement.base_offset, LOG_SUFFIX)
+    if not disk.exists(path) or disk.file_size(path) != size:
+        raise StorageFailedError(f"{path} is not the file that compaction has written")
     base_offset, end_offset, extent = replacement
     disk.write_file(directory / REPLACE_NAME, seal([_TITLE, *map(str, (base_offset, end_offset, *extent))]))
+
+
+def withdraw_order(disk: Disk, directory: Path) -> None:
+    """Remove the order durably. Raises OSError."""
+    disk.remove_file(directory / REPLACE_NAME)
+    disk.sync_directory(directory)
 
 
 def finish_replacement(disk: Disk, directory: Path) -> None:
     """Do what was ordered, if anything was. Raises OSError; what is left to do then is done next time.
 
-    An order that a bad disk has changed is dropped: if it was begun, recovery finds what is missing.
+    An order that a bad disk has changed is dropped: if it was begun, readers and the scrubber find a gap.
     """
     order = directory / REPLACE_NAME
     if not disk.exists(order):
         return
     replacement = _read(disk, order)
     if replacement is None:
-        disk.remove_file(order)
-        disk.sync_directory(directory)
+        withdraw_order(disk, directory)
     else:
         carry_out(disk, directory, replacement, rename=disk.rename)
 
@@ -74,10 +84,10 @@ def _read(disk: Disk, order: Path) -> Replacement | None:
         title, *numbers = unseal(read_beside(disk, order)) or [""]
         if title != _TITLE:
             return None
-        base_offset, end_offset, cleaned_end, dropped_end = map(int, numbers)
+        base_offset, end_offset, cleaned_end, dropped_end, compacted_end = map(int, numbers)
     except (BrokenSealError, UnreadableFileError, ValueError):
         return None
-    return Replacement(base_offset, end_offset, Extent(cleaned_end, dropped_end))
+    return Replacement(base_offset, end_offset, Extent(cleaned_end, dropped_end, compacted_end))
 
 
 def carry_out(
@@ -96,12 +106,14 @@ def carry_out(
             move = rename if suffix == LOG_SUFFIX else disk.rename
             move(cleaned, offset_path(directory, base_offset, suffix))
     disk.write_file(directory / COMPACTION_NAME, encode_extent(extent))
-    disk.remove_file(directory / REPLACE_NAME)
-    disk.sync_directory(directory)
+    withdraw_order(disk, directory)
 
 
 def discard_cleaned(disk: Disk, directory: Path) -> None:
     """Remove what compaction wrote and nobody ordered. Raises OSError."""
+    if disk.exists(directory / REPLACE_NAME):
+        return  # the swap failed halfway: these files may be the only copy, and the next start needs them
+    disk.sync_directory(directory)  # or a power cut could bring a withdrawn order back without its files
     for name in disk.list_directory(directory):
         if name.endswith(CLEANED_SUFFIX):
             disk.remove_file(directory / name)

@@ -4,17 +4,17 @@ What comes out stands for the same offsets without a gap, and every record that 
 had. Small batches are joined, and ranges without records become empty frames. The last batch of a producer
 that may still send stays by itself with its sequences, though nothing may be left in it.
 
-A tombstone is dropped `delete_retention_ms` after compaction has met it first. By then no older record of its
-key is left: a pass goes from the log's beginning upwards, and the one that met it has removed them.
+A tombstone is dropped `delete_retention_ms` after this replica has cleaned it first. By then no older record
+of its key is left: a pass goes from the log's beginning upwards, and the one that met it has removed them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from streamkeep_broker.log.compaction.joined_batch import JoinedBatch
 from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
-from streamkeep_common.errors import BatchTooLargeError
 from streamkeep_common.limits import KIB
 from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, RecordColumns, decode_batch
 from streamkeep_common.records.compacted import flagged_frame
@@ -30,10 +30,12 @@ class Rules(NamedTuple):
 
     now_ms: int
     delete_retention_ms: int
+    cleaned_end: int
+    """From here on this replica meets tombstones for the first time, even if a leader has met them before."""
     drop_below: int
     """Tombstones from this offset on stay: somebody copies the log and has not come so far."""
-    last_batches: frozenset[int]
-    """Base offsets of the last batches of producers that may still send."""
+    last_batches: Mapping[int, int]
+    """For each producer that may still send, the offset from which its batches keep their sequences."""
 
 
 class Left(NamedTuple):
@@ -56,6 +58,8 @@ class Rewriter:
         """Records that are gone."""
         self.tombstones_dropped_end = 0
         """The offset after the last tombstone that is."""
+        self.has_tombstones = False
+        """Whether any tombstone was kept."""
 
     def take(self, frame: bytes, header: FrameHeader) -> list[bytes]:
         """The next frame, whose checksums were verified. CorruptDataError if its records cannot be opened."""
@@ -65,30 +69,28 @@ class Rewriter:
         columns = decode_batch(batch, check=False, null_headers=True)
         left = self._judge(header, columns)
         is_whole = len(left.indexes) == len(columns)
-        is_last = header.producer_id > 0 and header.base_offset in self._rules.last_batches
-        if is_whole and (
-            is_last or (header.records_bytes >= UNCHANGED_FROM_BYTES and not left.tombstones_ms)
-        ):
+        is_last = header.base_offset >= self._rules.last_batches.get(header.producer_id, header.next_offset)
+        self.has_tombstones |= bool(left.tombstones_ms)
+        if is_whole and not left.tombstones_ms and (is_last or header.records_bytes >= UNCHANGED_FROM_BYTES):
             return [*self.finish(), flagged_frame(frame, header, COMPACTED)]
         self.removed += len(columns) - len(left.indexes)
         if is_last:
             alone = JoinedBatch.of_producer(header)
-            alone.add(header, columns, left.indexes, tombstones_ms=0, flags=left.flags)
-            return [*self.finish(), self._frame_of(alone, frame, header)]
+            alone.add(header, columns, left.indexes, tombstones_ms=left.tombstones_ms, flags=left.flags)
+            return [*self.finish(), *alone.frames()]
         done = []
-        if self._joined is None or not self._joined.takes(header, columns, left.tombstones_ms):
+        if self._joined is None or not self._joined.takes(header, columns, left.indexes, left.tombstones_ms):
             done = self.finish()
             self._joined = JoinedBatch(header)
         self._joined.add(header, columns, left.indexes, tombstones_ms=left.tombstones_ms, flags=left.flags)
         if self._joined.is_full:
-            joined, self._joined = self._joined, None
-            done.append(self._frame_of(joined, frame, header))
+            done += self.finish()
         return done
 
     def finish(self) -> list[bytes]:
         """What has been joined so far."""
         joined, self._joined = self._joined, None
-        return [] if joined is None else [joined.frame()]
+        return [] if joined is None else joined.frames()
 
     def _judge(self, header: FrameHeader, columns: RecordColumns) -> Left:
         rules, offsets, values = self._rules, columns.offsets, columns.values
@@ -97,7 +99,7 @@ class Rewriter:
         tombstones = [index for index in indexes if values[index] is None]
         if not tombstones:
             return Left(indexes, 0, flags)
-        if not header.leader_flags & TOMBSTONE_TIME:
+        if not header.leader_flags & TOMBSTONE_TIME or header.base_offset >= rules.cleaned_end:
             return Left(indexes, rules.now_ms, flags)
         met_ms = header.append_time_ms
         if rules.now_ms - met_ms >= rules.delete_retention_ms:
@@ -109,12 +111,3 @@ class Rewriter:
             if len(dropped) == len(tombstones):
                 met_ms = 0
         return Left(indexes, met_ms, flags)
-
-    def _frame_of(self, joined: JoinedBatch, frame: bytes, header: FrameHeader) -> bytes:
-        """Of a batch that ends with this frame. One that was as large as can be may have no room for
-        offsets: it stays as it was."""
-        try:
-            return joined.frame()
-        except BatchTooLargeError:
-            assert joined.base_offset == header.base_offset, "only what was one batch before can be so large"
-            return flagged_frame(frame, header, COMPACTED)

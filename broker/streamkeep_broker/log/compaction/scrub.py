@@ -7,23 +7,23 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from streamkeep_broker.log.compaction.segment_frames import Pace, frames_of
+from streamkeep_broker.log.compaction.segment_frames import Pace, SegmentFile, frames_of
 from streamkeep_common.seams import Disk
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ScrubTask:
-    """Which segments, by base offsets and sizes."""
+    """Which segments to read."""
 
     directory: str
-    segments: Sequence[tuple[int, int]]
+    segments: Sequence[SegmentFile]
 
 
 def scrub(disk: Disk, task: ScrubTask, pace: Pace) -> Iterator[dict[str, Any]]:
     """One result, the bytes that were read. Raises BadFrameError for what is damaged, OSError."""
     read = 0
-    for base_offset, size in task.segments:
-        for walk, frame in frames_of(disk, Path(task.directory), base_offset, size, pace):
+    for segment in task.segments:
+        for walk, frame in frames_of(disk, Path(task.directory), segment, pace):
             walk.payload(frame)
-        read += size
+            read += frame.header.frame_bytes
     yield {"bytes": read}

@@ -13,8 +13,9 @@ from contextlib import aclosing
 from dataclasses import asdict
 from itertools import accumulate
 
-from streamkeep_broker.log.compaction.heavy_work import HeavyWork
+from streamkeep_broker.log.compaction.heavy_work import HeavyWork, WorkEndedError
 from streamkeep_broker.log.compaction.scrub import ScrubTask
+from streamkeep_broker.log.compaction.segment_frames import file_of
 from streamkeep_broker.log.compaction.tasks import DAMAGED, SCRUB
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.segment import Segment
@@ -81,30 +82,30 @@ class Scrubber:
         for log in logs:
             try:
                 await self.scrub(log)
-            except OSError as error:  # it was deleted, or its disk says so elsewhere
+            except (OSError, WorkEndedError) as error:  # it was deleted, or its disk says so elsewhere
                 _logger.info("%s was not read to its end: %s", log.name, error)
 
     async def scrub(self, log: PartitionLog) -> None:
-        """All that is on disk. Damage is told to whoever looks after the replica."""
-        offset = log.log_start_offset
-        while not (log.defects or log.is_suspended) and offset < log.flushed_end_offset:
-            segments = _next_segments(log, offset)
-            task = ScrubTask(
-                directory=str(log.path), segments=[(each.base_offset, each.size) for each in segments]
-            )
+        """All that is on disk now. Damage is told to whoever looks after the replica."""
+        offset, end_offset = log.log_start_offset, log.flushed_end_offset
+        while offset < end_offset and (segments := await _next_segments(log, offset)):
+            task = ScrubTask(directory=str(log.path), segments=[file_of(each) for each in segments])
             offset = segments[-1].next_offset
             fields = {"kind": SCRUB, "task": asdict(task), "rate_bytes": self._rate_bytes}
             async with aclosing(self._heavy_work.do(fields)) as results:
                 result = await anext(results)
             if DAMAGED not in result:
                 self.read_bytes += result["bytes"]
-            elif set(segments) <= set(log.segments) and not log.is_suspended:
+            elif log.still_has(segments):
                 log.on_damage(result[DAMAGED])
                 return
 
 
-def _next_segments(log: PartitionLog, offset: int) -> list[Segment]:
-    """From the one with that offset on; never none."""
-    left = [segment for segment in log.segments if segment.next_offset > offset]
+async def _next_segments(log: PartitionLog, offset: int) -> list[Segment]:
+    """From the one with that offset on, once no compaction is under way. Empty if nothing is left to read."""
+    async with log.cleaning.lock:
+        if log.defects or log.is_suspended:
+            return []
+        left = [segment for segment in log.segments if segment.next_offset > offset]
     sizes = accumulate(segment.size for segment in left)
     return left[: max(1, sum(size <= AT_ONCE_BYTES for size in sizes))]

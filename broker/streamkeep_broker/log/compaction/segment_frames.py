@@ -7,17 +7,26 @@ from pathlib import Path
 
 from streamkeep_broker.log.files import LOG_SUFFIX, offset_path
 from streamkeep_broker.log.frame_walk import SCAN_CHUNK_BYTES, BadFrameError, Frame, FrameWalk
+from streamkeep_broker.log.segment import Segment
 from streamkeep_common.seams import Disk
 
 Pace = Callable[[int], None]
 """Called with the bytes that were read or written; it may wait."""
 
+SegmentFile = tuple[int, int, int]
+"""A segment in plain values: its base offset, the offset after it, and its size in bytes."""
+
+
+def file_of(segment: Segment) -> SegmentFile:
+    """The segment as it is now."""
+    return segment.base_offset, segment.next_offset, segment.size
+
 
 def frames_of(
-    disk: Disk, directory: Path, base_offset: int, size: int, pace: Pace
+    disk: Disk, directory: Path, segment: SegmentFile, pace: Pace
 ) -> Iterator[tuple[FrameWalk, Frame]]:
-    """The first `size` bytes of the segment that begins with that offset. BadFrameError for what does not
-    belong there, OSError."""
+    """All frames of the segment. Raises BadFrameError for a frame that is wrong or missing, OSError."""
+    base_offset, next_offset, size = segment
     file = disk.open(offset_path(directory, base_offset, LOG_SUFFIX))
     try:
         walk = FrameWalk(file, end=size, chunk_bytes=SCAN_CHUNK_BYTES)
@@ -28,5 +37,7 @@ def frames_of(
             yield walk, frame
             expected = frame.header.next_offset
             pace(frame.header.frame_bytes)
+        if expected != next_offset:
+            raise BadFrameError(size, f"the segment ends at offset {expected}, not at {next_offset}")
     finally:
         file.close()

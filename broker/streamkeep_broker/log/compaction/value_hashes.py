@@ -1,4 +1,4 @@
-"""What a log says in the end, worked out beside the broker while that goes on writing and compacting."""
+"""What a log says in the end, worked out beside the broker while that goes on writing."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from typing import NamedTuple
 
 from streamkeep_broker.log.compaction.heavy_work import HeavyWork
 from streamkeep_broker.log.compaction.last_values import LastValuesTask
+from streamkeep_broker.log.compaction.segment_frames import file_of
 from streamkeep_broker.log.compaction.tasks import DAMAGED, LAST_VALUES
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import CorruptLogError, OffsetNotAvailableError, StorageFailedError
 
 ATTEMPTS = 5
-"""Compaction may put other files in the places of those that are read."""
+"""Retention or a truncation may take the files that are read."""
 
 
 class HashedValues(NamedTuple):
@@ -27,8 +28,15 @@ async def hash_last_values(
     heavy_work: HeavyWork, log: PartitionLog, from_offset: int, to_offset: int, *, map_bytes: int
 ) -> HashedValues:
     """See `LogManager.hash_last_values`."""
+    async with log.cleaning.lock:
+        return await _hash(heavy_work, log, from_offset, to_offset, map_bytes)
+
+
+async def _hash(
+    heavy_work: HeavyWork, log: PartitionLog, from_offset: int, to_offset: int, map_bytes: int
+) -> HashedValues:
     for _ in range(ATTEMPTS):
-        if log.compacted.cleaned_end > to_offset:
+        if log.compacted.compacted_end > to_offset:
             raise OffsetNotAvailableError(
                 f"{log.name} is compacted beyond offset {to_offset}: ask for more of it"
             )
@@ -37,7 +45,7 @@ async def hash_last_values(
         ]
         task = LastValuesTask(
             directory=str(log.path),
-            segments=[(each.base_offset, each.size) for each in segments],
+            segments=[file_of(each) for each in segments],
             from_offset=from_offset,
             to_offset=to_offset,
             map_bytes=map_bytes,
@@ -49,6 +57,6 @@ async def hash_last_values(
             continue
         if DAMAGED not in result:
             return HashedValues(bytes.fromhex(result["sha256"]), result["keys"])
-        if set(segments) <= set(log.segments):
+        if log.still_has(segments):
             raise CorruptLogError(f"{log.path}: {result[DAMAGED]}")
     raise StorageFailedError(f"the files of {log.name} changed each time that they were read")

@@ -13,9 +13,12 @@ from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
 from tests.record_batches import encode_batch
 from tests.sim.clock import EPOCH_MS
-from tests.unit.broker.log_manager.host import TOPIC_ID, until_flushed
+from tests.unit.broker.log_manager.host import TOPIC_ID, Host, until_flushed
 
 Record = tuple[bytes, bytes | None]
+
+NEVER = 3_600_000
+"""As compaction_check_ms: a test says itself when to compact."""
 
 
 class Table:
@@ -38,8 +41,9 @@ class Table:
         time_ms: int = EPOCH_MS,
         leader_epoch: int = 1,
         headers: dict[int, list[tuple[str, bytes]]] | None = None,
+        committed: bool = True,
     ) -> None:
-        """One batch, acknowledged."""
+        """One batch, flushed."""
         sequence = self.sequences.get(producer_id, 0)
         batch = encode_batch(
             keys=[key for key, _ in records],
@@ -57,7 +61,17 @@ class Table:
         self.manager.append(log, batch, batch.records, leader_epoch=leader_epoch, now_ms=time_ms)
         self.manager.request_flush(log)
         await until_flushed(log)
-        log.advance_high_watermark(log.log_end_offset)
+        if committed:
+            log.advance_high_watermark(log.log_end_offset)
+
+    async def restart(self, host: Host, *, power_cut: bool = False) -> None:
+        """Crash, and start with what the disk holds, all of which counts as committed."""
+        host.die(power_cut=power_cut)
+        self.manager = await host.start(compaction_check_ms=NEVER)
+        settings, self.log = self.log.settings, self.manager.get(*self.log.key)
+        self.log.settings = settings
+        assert not self.log.defects
+        self.log.advance_high_watermark(self.log.log_end_offset)
 
     async def write_much(self, batches: int, *, keys: int, records: int = 20, producers: int = 3) -> None:
         """Random records, some of them tombstones."""
@@ -92,8 +106,9 @@ class Table:
         for columns in await read_columns(self.log):
             keys = columns.keys or [None] * len(columns)
             for offset, key, value in zip(columns.offsets, keys, columns.values, strict=True):
-                assert self.written[offset] == (key, value)
-                left[offset] = (key, value)
+                if offset >= self.log.log_start_offset:
+                    assert self.written[offset] == (key, value)
+                    left[offset] = (key, value)
         latest = {key: value for _, (key, value) in sorted(left.items())}
         assert {key: value for key, value in latest.items() if value is not None} == self.last_values()
 

@@ -12,12 +12,9 @@ from streamkeep_common.records import Codec, decode_batch
 from tests.record_batches import encode_batch
 from tests.sim.clock import EPOCH_MS
 from tests.sim.simulation import Simulation
-from tests.unit.broker.compaction.table import make_table, read_batches, read_columns
+from tests.unit.broker.compaction.table import NEVER, make_table, read_batches, read_columns
 from tests.unit.broker.log_manager.host import Host, batch_of, until_flushed
 from tests.unit.broker.simulated import simulated
-
-NEVER = 3_600_000
-"""A test says itself when to compact."""
 
 
 @simulated
