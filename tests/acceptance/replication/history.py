@@ -7,7 +7,8 @@ broker that can be broken. Producers write values of their own to six partitions
 read them, alone and as members of a group, and all of it is written down. FAULTS is `all`, `none`, or kinds
 with commas: kill, stop, term, cut, alone (a leader with its clients), behind (the followers of a leader that
 dies), full, slow, hang, both (the active coordinator and a broker), majority (of the brokers), empty (a disk
-is lost), move (a partition leaves a broker and comes back).
+is lost), move (a partition leaves a broker and comes back). Beside them a compacted topic is updated, and
+compared with a dict all the time (`table.py`).
 
 At the end everything is mended, all replicas come back in sync, the group reads what is left, the log is
 drained, the history is judged (`judge.py`, `places.py`) and the replicas are compared byte by byte. Exit code
@@ -36,6 +37,7 @@ from tests.acceptance.replication.members import Member
 from tests.acceptance.replication.nemesis import KINDS, WELL_AGAIN_S, Nemesis
 from tests.acceptance.replication.places import Places
 from tests.acceptance.replication.status import LOOK_AGAIN_S, all_in_sync, differing_replicas, topic_when
+from tests.acceptance.replication.table import TABLE, Table
 from tests.integration.cluster import Cluster
 from tests.integration.links import Links
 
@@ -45,6 +47,16 @@ WRITERS = 4
 READERS = 2
 VISITORS = 1
 MEMBERS = 4
+TABLE_KEYS = 5_000
+DELETE_RETENTION_S = 3
+"""Shorter than some faults, so that followers miss tombstones."""
+TABLE_SETTINGS = {
+    "cleanup_policy": "compact",
+    "segment_bytes": "128KiB",
+    "max_compaction_lag_ms": "3s",
+    "delete_retention_ms": f"{DELETE_RETENTION_S}s",
+}
+BROKER_FLAGS = {"compaction-check-ms": "1000"}
 SHOWN_FINDINGS = 5
 """Of each kind."""
 LEAST_RECORDS_A_MINUTE = 1_000
@@ -71,6 +83,10 @@ class Soak:
         self._places = Places(PARTITIONS)
         members = [Member(self.run, self._places, f"member-{number}", forked()) for number in range(MEMBERS)]
         self._readers = [*stay, *visit, *members]
+        self._table = Table(
+            cluster.bootstrap, forked(), keys=TABLE_KEYS, delete_retention_s=DELETE_RETENTION_S
+        )
+        self._left_in_table = 0
 
     def _tell(self, what: str) -> None:
         print(f"{self.run.now_s():8.1f} s  {what}", flush=True)
@@ -78,6 +94,9 @@ class Soak:
     async def carry_out(self, minutes: float) -> Sequence[str]:
         """Clients and faults for so long, then everything mended and read once more; how replicas differ."""
         await self._admin.create_topic(TOPIC, partitions=PARTITIONS, replication_factor=BROKERS)
+        await self._admin.create_topic(
+            TABLE, partitions=1, replication_factor=BROKERS, settings=TABLE_SETTINGS
+        )
         await topic_when(self._admin, TOPIC, all_in_sync)
         async with asyncio.TaskGroup() as group:
             reading = [group.create_task(reader.run()) for reader in self._readers]
@@ -89,7 +108,12 @@ class Soak:
                 task.cancel()
         async with asyncio.timeout(WELL_AGAIN_S):
             await drain(self.run)
-        return await differing_replicas(self._admin, TOPIC, dict(enumerate(self.run.ends)))
+            await topic_when(self._admin, TABLE, all_in_sync, within_s=WELL_AGAIN_S)
+            self._left_in_table = await self._table.compare()
+        return [
+            *await differing_replicas(self._admin, TOPIC, dict(enumerate(self.run.ends))),
+            *await differing_replicas(self._admin, TABLE, self._table.ends, within_s=WELL_AGAIN_S),
+        ]
 
     async def _group_read_all(self) -> None:
         async with asyncio.timeout(WELL_AGAIN_S):
@@ -100,10 +124,13 @@ class Soak:
         async with asyncio.TaskGroup() as group:
             for writer in self._writers:
                 group.create_task(writer.run())
+            group.create_task(self._table.write(sys.maxsize, chunk=50, pause_s=0.05))
+            group.create_task(self._table.keep_comparing(pause_s=1.0))
             faults = group.create_task(self.nemesis.run())
             await asyncio.sleep(minutes * 60)
             self.nemesis.stopping.set()
             await faults
+            self._table.stopping = True
             for writer in self._writers:
                 writer.stopping = True
 
@@ -132,7 +159,23 @@ class Soak:
         enough = verdict.acknowledged >= LEAST_RECORDS_A_MINUTE * minutes
         if not enough:
             print("too little was acknowledged for this to mean anything")
-        return enough and not (verdict.findings or places.findings or differing or never)
+        return (
+            self._report_table()
+            and enough
+            and not (verdict.findings or places.findings or differing or never)
+        )
+
+    def _report_table(self) -> bool:
+        table = self._table
+        print(
+            f"compacted topic: {self._left_in_table:,} records left of {table.updates:,}, "
+            f"compared {table.comparisons} times, {len(table.findings)} findings"
+        )
+        for finding in table.findings[:SHOWN_FINDINGS]:
+            print(f"  {finding}")
+        if self._left_in_table == table.updates:
+            print("nothing was compacted, so this means nothing")
+        return self._left_in_table < table.updates and not table.findings
 
 
 def _counted(counts: Counter[str]) -> str:
@@ -141,7 +184,14 @@ def _counted(counts: Counter[str]) -> str:
 
 async def run(folder: Path, minutes: float, kinds: Sequence[str], seed: int) -> bool:
     async with (
-        Cluster(folder, coordinators=3, brokers=BROKERS, links=Links(), disk_faults=True) as cluster,
+        Cluster(
+            folder,
+            coordinators=3,
+            brokers=BROKERS,
+            broker_flags=BROKER_FLAGS,
+            links=Links(),
+            disk_faults=True,
+        ) as cluster,
         Admin(cluster.bootstrap, request_timeout_ms=10_000) as admin,
     ):
         soak = Soak(cluster, admin, kinds, seed)

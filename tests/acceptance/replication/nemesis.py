@@ -17,6 +17,7 @@ from streamkeep.errors import InvalidReplicaAssignmentError, StreamkeepError
 from streamkeep_common.topics import OFFSETS_TOPIC
 from tests.acceptance.replication.clients import TOPIC
 from tests.acceptance.replication.status import all_in_sync, topic_when
+from tests.acceptance.replication.table import TABLE
 from tests.integration.cluster import Cluster
 from tests.integration.links import CLIENT
 from tests.integration.server_process import ServerProcess
@@ -189,7 +190,7 @@ class Nemesis:
 
     async def _empty(self) -> str:
         """A broker loses its disk and comes back under its old id. The others must have everything."""
-        for topic in (TOPIC, OFFSETS_TOPIC):
+        for topic in (TOPIC, TABLE, OFFSETS_TOPIC):
             await topic_when(self._admin, topic, all_in_sync, within_s=WELL_AGAIN_S)
         broker = await self._broker()
         server = self._cluster.brokers[broker]
@@ -197,7 +198,7 @@ class Nemesis:
         shutil.rmtree(self._cluster.data_dir(broker))
         lasted = await self._wait()
         await self._cluster.start(server)
-        for topic in (TOPIC, OFFSETS_TOPIC):
+        for topic in (TOPIC, TABLE, OFFSETS_TOPIC):
             await topic_when(self._admin, topic, all_in_sync, within_s=WELL_AGAIN_S)
         return f"{server.name} for {lasted}"
 

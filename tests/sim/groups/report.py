@@ -4,6 +4,7 @@ from __future__ import annotations
 
 REQUIRED = (
     "committed",
+    "compacted",
     "commit NotLeaderError",
     "commit NotEnoughReplicasError",
     "commit UnknownMemberError",

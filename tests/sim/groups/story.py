@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
+from streamkeep_broker.log.compaction import cleaner
 from streamkeep_common import topics
 from streamkeep_coordinator.metadata import internal_topics
 from tests.sim.groups.faults import FAULTS
@@ -19,6 +20,9 @@ from tests.sim.simulation import Simulation
 
 OFFSETS_PARTITIONS = 2
 """Of 50 all but one would only take time."""
+
+WORTHWHILE_BYTES = 1_000
+"""So that the offsets topic is compacted many times, and new hosts load what compaction has left."""
 
 
 async def story(simulation: Simulation, watch: Watch) -> Result:
@@ -35,7 +39,11 @@ async def story(simulation: Simulation, watch: Watch) -> Result:
 
 @contextmanager
 def shortened(watch: Watch) -> Iterator[None]:
-    with replication.shortened(watch), few_offsets_partitions():
+    with (
+        replication.shortened(watch),
+        few_offsets_partitions(),
+        patch.object(cleaner, "WORTHWHILE_BYTES", WORTHWHILE_BYTES),
+    ):
         yield
 
 

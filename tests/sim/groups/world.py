@@ -24,7 +24,7 @@ class GroupsWorld(World):
     """See the module."""
 
     def __init__(self, simulation: Simulation, watch: Watch) -> None:
-        plan = replace(Plan.draw(simulation), brokers=3, topics=(TOPIC,))
+        plan = replace(Plan.draw(simulation), brokers=3, topics=(TOPIC,), compaction_check_ms=2_000)
         super().__init__(simulation, watch, plan)
         self.ledger = GroupLedger(self.find_group, lambda name: self.judge.metadata.image.topic_ids[name])
         rng = simulation.rng("members")

@@ -15,6 +15,8 @@ LONGEST_PAUSE_S = 0.5
 BURST = 12
 BATCH_BYTES = 600
 VALUE_BYTES = (20, 220)
+KEYS = 40
+TOMBSTONE_ODDS = 0.25
 RETRY_S = 0.5
 """After which a reader asks again for what was found corrupt."""
 DELIVERY_TIMEOUT_MS = 600_000
@@ -83,8 +85,18 @@ class Writer:
             self._numbers[topic_partition] += 1
             value = sent.encode(self._rng.randint(*VALUE_BYTES))
             self.unanswered += 1
-            delivery = await producer.send(topic_partition.topic, value, partition=topic_partition.partition)
+            delivery = await self._send(producer, topic_partition, value)
             self._outstanding[topic_partition].put_nowait((sent, delivery))
+
+    async def _send(self, producer: Producer, topic_partition: TopicPartition, value: bytes) -> Delivery:
+        """To a compacted topic go updates and tombstones: often of some keys, seldom of others."""
+        topic, partition = topic_partition
+        if not self._ledgers[topic_partition].is_compacted:
+            return await producer.send(topic, value, partition=partition)
+        key = b"%d" % (KEYS * self._rng.random() ** 3)
+        if self._rng.random() < TOMBSTONE_ODDS:
+            return await producer.send(topic, None, key=key, headers={"sent": value}, partition=partition)
+        return await producer.send(topic, value, key=key, partition=partition)
 
     async def _settle(self, topic_partition: TopicPartition) -> None:
         """Write down what became of one record after the other."""
@@ -137,8 +149,8 @@ class Reader:
     async def _read(self, consumer: Consumer) -> None:
         async for batch in consumer.batches():
             ledger = self._ledgers[batch.topic_partition]
-            for offset, value in zip(batch.offsets, batch.values, strict=True):
-                ledger.read(self.name, offset, Sent.decode(value))
+            for index, (offset, value) in enumerate(zip(batch.offsets, batch.values, strict=True)):
+                ledger.read(self.name, offset, Sent.decode(value, batch.headers.get(index, ())))
 
 
 async def cancelled(task: asyncio.Task[None]) -> None:

@@ -56,6 +56,24 @@ async def kill_majority(world: World, rng: random.Random) -> None:
         await _kill_all(world, rng.sample(free, count), rng)
 
 
+async def crash_in_swap(world: World, rng: random.Random) -> None:
+    """A broker dies while it puts a compacted segment in place. Its disk is slow, so that this takes long."""
+    host = world.pick_broker(rng)
+    if host is None:
+        return
+    machine, broker = host.machine, host.broker
+
+    def is_swapping() -> bool:
+        return host.machine is machine and any(log.cleaning.is_swapping for log in broker.logs)
+
+    machine.workers.delay_s = (0.02, 0.06)
+    await _patiently(is_swapping, 3)
+    machine.workers.delay_s = host.flush_s
+    if is_swapping() and host.name not in world.busy:
+        note(world, "crash in a swap", host.name)
+        await _kill_all(world, [host], rng)
+
+
 async def _kill_all(world: World, hosts: list[BrokerHost], rng: random.Random) -> None:
     by_power = world.plan.power_may_fail and rng.random() < 0.5
     for host in hosts:
@@ -245,3 +263,5 @@ FAULTS: dict[Fault, int] = {
     worsen_weather: 3,
 }
 """And how often each is chosen, relative to the others."""
+
+FAULTS_WITH_COMPACTION = FAULTS | {crash_in_swap: 4}

@@ -2,29 +2,33 @@
 
 from __future__ import annotations
 
-import hashlib
-
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import CorruptBatchError
 from streamkeep_common.records.frame import unpack_header, verify_records
 from tests.sim.disk import SimDisk
+from tests.sim.replication.compaction import Originals, StoredFrame
 from tests.sim.replication.replica import Frame
 
 
 class LogFiles:
-    """The frames of one open log, as they come."""
+    """The frames of one open log, as they come. In place of a compacted frame come its originals."""
 
-    def __init__(self, log: PartitionLog, disk: SimDisk) -> None:
+    def __init__(self, log: PartitionLog, disk: SimDisk, originals: Originals) -> None:
         self.log = log
         self.is_broken = False
         """A frame was not whole: what is behind it in its segment was not read."""
         self._disk = disk
+        self._originals = originals
         self._segment = -1
         self._position = 0
 
     def read_on(self) -> list[Frame]:
         """What was appended since the last time."""
-        frames: list[Frame] = []
+        return [each.frame for stored in self.read_stored() for each in self._originals.behind(stored)]
+
+    def read_stored(self) -> list[StoredFrame]:
+        """The same, as it stands in the files."""
+        frames: list[StoredFrame] = []
         for segment in self.log.segments:
             if segment.base_offset < self._segment:
                 continue
@@ -42,7 +46,7 @@ class LogFiles:
         self._segment, self._position = -1, 0
         return self.read_on()
 
-    def _unpack(self, content: bytes, frames: list[Frame]) -> None:
+    def _unpack(self, content: bytes, frames: list[StoredFrame]) -> None:
         position = 0
         while position < len(content):
             try:
@@ -52,6 +56,5 @@ class LogFiles:
             except CorruptBatchError:
                 self.is_broken = True
                 break
-            digest = hashlib.blake2b(frame, digest_size=12).digest()
-            frames.append(Frame(header.base_offset, header.next_offset, header.leader_epoch, digest))
+            frames.append(StoredFrame(header, frame))
             position += len(frame)

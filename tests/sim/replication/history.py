@@ -72,6 +72,8 @@ class PartitionHistory:
         self.committed_end = 0
         self.log_start = 0
         """The greatest log start that any replica has had."""
+        self.dropped_end = 0
+        """Below it, some replica has dropped tombstones."""
         self.losses: list[Loss] = []
         self.leader_epoch = 0
         """The newest that was committed."""
@@ -137,6 +139,11 @@ class PartitionHistory:
         )
         self._lower_watermark(replica, offset)
 
+    def may_be_copied_anew(self, replica: Replica) -> bool:
+        """Whether it may drop committed frames: it has missed a tombstone that is gone, or its compaction
+        went by records that were lost."""
+        return 0 < replica.end_offset < self.dropped_end or (replica.is_compacted and bool(self.losses))
+
     def _require_uncommitted(self, replica: Replica, gone: Iterable[Frame]) -> None:
         for frame in gone:
             if frame.next_offset > self.log_start and self.is_committed(frame):
@@ -155,6 +162,10 @@ class PartitionHistory:
 
     def _is_lost(self, offset: int) -> bool:
         return any(loss.from_offset <= offset for loss in self.losses)
+
+    @property
+    def committed(self) -> Sequence[Frame]:
+        return self._committed
 
     def is_committed(self, frame: Frame) -> bool:
         number = bisect_left(self._committed, frame.base_offset, key=_base_offset)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
@@ -17,11 +18,12 @@ from streamkeep_proto.v1.coordinator_pb2 import AlterPartitionsRequest
 from streamkeep_proto.v1.metadata_pb2 import MetadataEntry
 from tests.sim.processes import SimProcess
 from tests.sim.quorum.judge import Judge
+from tests.sim.replication.compaction import Originals, judge_replica
 from tests.sim.replication.frames import LogFiles
 from tests.sim.replication.history import DURABLE, Election, Loss, PartitionHistory
 from tests.sim.replication.hosts import BrokerHost
 from tests.sim.replication.inside import maximal_isr, subscriptions
-from tests.sim.replication.ledger import PartitionLedger
+from tests.sim.replication.ledger import PartitionLedger, Sent
 from tests.sim.replication.metadata import CommittedMetadata
 from tests.sim.replication.replica import Replica
 from tests.sim.replication.watching import Changed, Watch
@@ -56,6 +58,9 @@ class ReplicationJudge:
         self._watch = watch
         self._ledgers = ledgers
         self._files: dict[SimProcess, dict[PartitionLog, LogFiles]] = {}
+        self._originals: dict[tuple[bytes, int], Originals] = defaultdict(
+            lambda: Originals(simulation.loop.time)
+        )
         quorum.on_entry = self._committed
         self._damaged_under: dict[int, bytes] = {}
         """By broker, which of its processes was the last before its disk lost something."""
@@ -92,6 +97,8 @@ class ReplicationJudge:
                 self._leads(host, partition)
         for log in changed.logs:
             self._watermark_moved(host, log)
+        for log in changed.compacted:
+            self._compacted(host, log)
         if changed.subscribes and host.broker is not None:
             counts = subscriptions(host.broker)
             require(max(counts.values(), default=0) <= 1, ONE_FETCHER, f"{host.name}: {counts}")
@@ -118,7 +125,7 @@ class ReplicationJudge:
         history = self._history(log)
         replica = history.replica(host.number)
         if log not in files:
-            files[log] = LogFiles(log, host.disk)
+            files[log] = LogFiles(log, host.disk, self._originals[log.key])
             self._opened(history, replica, files[log])
         elif (
             is_reopened or lowest_end < replica.end_offset or not self._read_on(history, replica, files[log])
@@ -174,11 +181,39 @@ class ReplicationJudge:
             kept = [frame for frame in frames if replica.frame_at(frame.base_offset) == frame]
             history.cut(replica, kept[-1].next_offset)
             frames = frames[len(kept) :]
+        elif not frames and history.may_be_copied_anew(replica):
+            self._simulation.note("copied anew for compaction", replica.name)
+            replica.start_over(begin)
         elif not frames and replica.start_offset == begin and not replica.is_damaged:
             history.cut(replica, begin)
         else:
             history.begin(replica, begin)
         history.extend(replica, frames)
+
+    def _compacted(self, host: BrokerHost, log: PartitionLog) -> None:
+        """The log has swapped a segment, copied compacted frames, or was opened with some."""
+        history, originals = self._history(log), self._originals[log.key]
+        replica, counts = history.replica(host.number), self._simulation.trace.counts
+        replica.is_compacted = True
+        self._simulation.note("compacted", f"{replica.name} {log.compacted}")
+        if log.compacted.dropped_end > history.dropped_end:
+            history.dropped_end = log.compacted.dropped_end
+            self._simulation.note("tombstones dropped", replica.name)
+        held = LogFiles(log, host.disk, originals).read_stored()
+        if not history.losses:
+            is_timed = log.settings.compacts and not counts["clock jump"] and not counts["clock drift"]
+            judge_replica(
+                replica.name,
+                held,
+                originals,
+                history.committed,
+                log_start=history.log_start,
+                delete_retention_s=log.settings.delete_retention_ms / 1000 if is_timed else 0,
+            )
+        ledger = self._ledgers.get(TopicPartition(log.topic, log.partition))
+        if ledger is not None:
+            for offset, record in originals.removed_from(held).items():
+                ledger.compact(offset, Sent.decode(record.value, record.headers))
 
     # --- what replicas say ---
 

@@ -3,8 +3,8 @@
   CONSISTENT    an offset holds one record, whoever reads it and whenever
   ONCE          a record is at one offset
   IN_ORDER      the records of a writer stand in the order in which they were given
-  NO_GAP        a reader sees every offset; only a log start that has passed it makes it jump
-  NOT_LOST      what was acknowledged is read, or was deleted by retention
+  NO_GAP        a reader sees every offset; only a log start that has passed it, or compaction, makes it jump
+  NOT_LOST      what was acknowledged is read, or was deleted by retention or compaction
 
 Records are unique: writer, partition and number. Where a loss was declared, offsets and their records are not
 judged any more.
@@ -13,6 +13,7 @@ judged any more.
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from tests.sim.violation import require
@@ -36,17 +37,19 @@ class Sent(NamedTuple):
         return f"{self.writer} {self.number} ".encode().ljust(size, b".")
 
     @classmethod
-    def decode(cls, value: bytes | None) -> Sent:
-        assert value is not None
-        writer, number, _ = value.split(b" ", 2)
+    def decode(cls, value: bytes | None, headers: Sequence[tuple[str, bytes]] = ()) -> Sent:
+        """A tombstone says it in its only header."""
+        writer, number, _ = (headers[0][1] if value is None else value).split(b" ", 2)
         return cls(writer.decode(), int(number))
 
 
 class PartitionLedger:
     """Of one partition."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, *, is_compacted: bool = False) -> None:
         self.name = name
+        self.is_compacted = is_compacted
+        self._removed: set[int] = set()
         self.log_start = 0
         """The greatest that is known."""
         self.read_count = 0
@@ -71,7 +74,7 @@ class PartitionLedger:
         self._positions[reader] = offset + 1
         if offset != expected and not self._lost:
             require(
-                expected < offset <= self.log_start,
+                expected < offset <= self._past_removed(max(expected, self.log_start)),
                 NO_GAP,
                 f"{reader} reads {self.name} at {offset} instead of {expected}, log start {self.log_start}",
             )
@@ -79,13 +82,24 @@ class PartitionLedger:
         self._seen.add(sent)
         self._place(offset, sent)
 
+    def compact(self, offset: int, sent: Sent) -> None:
+        """Some replica has rightly removed the record, so readers may miss it."""
+        self._removed.add(offset)
+        self._seen.add(sent)
+        self._place(offset, sent)
+
+    def _past_removed(self, offset: int) -> int:
+        while offset in self._removed:
+            offset += 1
+        return offset
+
     def start_over(self, reader: str, offset: int) -> None:
         """The reader asked to go there."""
         self._positions[reader] = offset
 
     def position(self, reader: str) -> int:
-        """The offset after the last that the reader was handed."""
-        return self._positions.get(reader, 0)
+        """The offset after the last that the reader was handed, and after those that compaction took."""
+        return self._past_removed(self._positions.get(reader, 0))
 
     def lose(self, from_offset: int, to_offset: int) -> None:
         """A loss was declared: nothing is known of these offsets any more."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
+from streamkeep_broker.log.compaction import cleaner
 from streamkeep_broker.replication.followers import Followers
 from streamkeep_broker.replication.following.divergence import TruncateTo
 from streamkeep_broker.replication.following.replica import FollowingReplica
@@ -18,12 +20,17 @@ from streamkeep_coordinator.metadata import alter_partitions, elections, reelect
 from streamkeep_coordinator.metadata.alter_partitions import _Altering
 from streamkeep_proto.v1.coordinator_pb2 import InSyncMember
 from streamkeep_proto.v1.replication_pb2 import FollowStart
+from tests.sim.disk_files import SimFile
 from tests.sim.mutant import Mutant, look_with
 from tests.sim.replication.story import run_seed
 
 
 def in_the_simulated_cluster(seed: int) -> str:
     return look_with(run_seed, seed)
+
+
+def in_a_cluster_with_compaction(seed: int) -> str:
+    return look_with(run_seed, seed) if seed % 2 else ""
 
 
 @contextmanager
@@ -107,6 +114,42 @@ def count_fenced_followers() -> Iterator[None]:
         yield
 
 
+def _cleaning_with(**fields: Any) -> AbstractContextManager[None]:
+    rightly = cleaner.Cleaner._task_of
+    return patch.object(cleaner.Cleaner, "_task_of", lambda self, due: replace(rightly(self, due), **fields))
+
+
+def drop_tombstones_early() -> AbstractContextManager[None]:
+    """The second pass that meets a tombstone drops it, however soon it comes."""
+    return _cleaning_with(delete_retention_ms=0)
+
+
+def compact_sequences_away() -> AbstractContextManager[None]:
+    """A producer's last batch is joined with others, like any batch."""
+    return _cleaning_with(live_producers=[])
+
+
+def swap_without_fsync() -> AbstractContextManager[None]:
+    """The cleaned segment is left to the page cache."""
+    rightly = SimFile.sync
+
+    def sync(self: SimFile) -> None:
+        if not self._path.name.endswith(".log.cleaned"):
+            rightly(self)
+
+    return patch.object(SimFile, "sync", sync)
+
+
+def compact_above_the_high_watermark() -> AbstractContextManager[None]:
+    """Every sealed segment is cleaned, committed or not."""
+    return patch.object(cleaner, "count_cleanable", lambda sealed, *_, **__: len(sealed))
+
+
+def follow_past_dropped_tombstones() -> AbstractContextManager[None]:
+    """A follower goes on from its log end however long it was away, and keeps keys that were deleted."""
+    return patch.object(Leadership, "lacks_tombstones", lambda *_, **__: False)
+
+
 MUTANTS = (
     Mutant(
         "acknowledge-before-flush",
@@ -137,5 +180,35 @@ MUTANTS = (
         "a fenced follower is let into the in-sync set",
         count_fenced_followers,
         in_the_simulated_cluster,
+    ),
+    Mutant(
+        "tombstone-dropped-early",
+        "a tombstone is dropped before delete_retention_ms has passed",
+        drop_tombstones_early,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "swap-without-fsync",
+        "a compacted segment replaces the old ones before it is on disk",
+        swap_without_fsync,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "compact-above-watermark",
+        "a key's last value is taken from above the high watermark",
+        compact_above_the_high_watermark,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "follow-past-tombstone",
+        "a follower goes on although it has missed a dropped tombstone",
+        follow_past_dropped_tombstones,
+        in_a_cluster_with_compaction,
+    ),
+    Mutant(
+        "compact-sequences-away",
+        "compaction forgets the last batches of live producers",
+        compact_sequences_away,
+        in_a_cluster_with_compaction,
     ),
 )

@@ -39,6 +39,7 @@ class Replica:
         """While it is being cut: from where on nobody can say what of it a start will find."""
         self.high_watermark = 0
         self.damages: list[str] = []
+        self.is_compacted = False
         self.is_damaged = False
         self.is_known_by_registration = False
         self.is_retired = False
@@ -137,7 +138,7 @@ class Replica:
             self.is_damaged = False
 
     def start_over(self, offset: int) -> None:
-        """What was damaged was put aside."""
+        """What it held was put aside or dropped, to be copied anew."""
         self.reached_before_damage = max(self.reached_before_damage, self.acknowledged_end)
         self.begin(offset)
         self.high_watermark = 0

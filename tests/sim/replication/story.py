@@ -9,10 +9,10 @@ from unittest.mock import patch
 from streamkeep_broker.services import followed, push_session
 from streamkeep_common.limits import KIB
 from tests.sim.replication.counting import counting
-from tests.sim.replication.faults import FAULTS
+from tests.sim.replication.faults import FAULTS, FAULTS_WITH_COMPACTION
 from tests.sim.replication.recovery import recover
 from tests.sim.replication.watching import Watch
-from tests.sim.replication.world import World
+from tests.sim.replication.world import Plan, World
 from tests.sim.seed_run import Result, run_story, trouble
 from tests.sim.simulation import Simulation
 
@@ -23,11 +23,14 @@ SMALLER = (
 )
 
 
-async def story(simulation: Simulation, watch: Watch) -> Result:
-    world = World(simulation, watch)
+async def story(simulation: Simulation, watch: Watch, *, compaction: bool) -> Result:
+    plan = Plan.draw(simulation)
+    world = World(
+        simulation, watch, plan.with_compaction(simulation.rng("compaction")) if compaction else plan
+    )
     with counting(world):
         await world.begin()
-        await trouble(world, FAULTS, simulation.rng("faults"))
+        await trouble(world, FAULTS_WITH_COMPACTION if compaction else FAULTS, simulation.rng("faults"))
         simulation.note("healed")
         world.heal()
         await recover(world)
@@ -44,12 +47,12 @@ def shortened(watch: Watch) -> Iterator[None]:
         yield
 
 
-def run_seed(seed: int, *, keep_trace: bool = False) -> Result:
-    """Raises SeedFailedError."""
+def run_seed(seed: int, *, keep_trace: bool = False, compaction: bool = True) -> Result:
+    """Raises SeedFailedError. The worlds of odd seeds have a compacted topic, unless `compaction` is off."""
     watch = Watch()
     return run_story(
         seed,
-        lambda simulation: story(simulation, watch),
+        lambda simulation: story(simulation, watch, compaction=compaction and seed % 2 == 1),
         shortened=shortened(watch),
         keep_trace=keep_trace,
     )

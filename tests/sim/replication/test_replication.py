@@ -36,7 +36,7 @@ def test_what_is_acknowledged_stays_and_everybody_gets_on_whatever_happens(share
     ],
 )
 def test_pinned_seeds_that_were_judged_wrongly(seed: int) -> None:
-    run_seed(seed)
+    run_seed(seed, compaction=False)
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_pinned_seeds_that_were_judged_wrongly(seed: int) -> None:
     ],
 )
 def test_pinned_seeds_that_found_faults(seed: int) -> None:
-    run_seed(seed)
+    run_seed(seed, compaction=False)
 
 
 def test_one_seed_gives_one_trace_in_every_process() -> None:

@@ -24,6 +24,7 @@ OF_LOGS = frozenset(
         "log_start_offset",
         "lowered",
         "settings",
+        "compacted",
         "_segments",
     )
 )
@@ -36,6 +37,8 @@ class Changed:
     def __init__(self) -> None:
         self.logs: dict[PartitionLog, int] = {}
         self.reopened: set[PartitionLog] = set()
+        self.compacted: dict[PartitionLog, None] = {}
+        """Logs that have compacted frames which they did not have before."""
         self.partitions: dict[Partition, None] = {}
         self.subscribes = False
         """A partition has been, or is to be, followed on a stream where it was not."""
@@ -59,6 +62,8 @@ class Watch:
                 self._log(log, value if name == "log_end_offset" else None)
             if name == "_segments":
                 self._reopened(log)
+            if name == "compacted" and value.compacted_end and (changed := self._of_present()):
+                changed.compacted[log] = None
 
         def set_of_partition(partition: Partition, name: str, value: Any) -> None:
             object.__setattr__(partition, name, value)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Coroutine, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from streamkeep import Admin, Client, TopicPartition
@@ -51,6 +51,16 @@ ANY_TIME = {"timestamp_after_max_ms": "-1"}
 SMALL = {**ANY_TIME, "segment_bytes": "4096", "retention_bytes": "12000"}
 """So that logs roll, and begin later and later."""
 
+COMPACTED = {
+    **ANY_TIME,
+    "cleanup_policy": "compact",
+    "segment_bytes": "4096",
+    "min_cleanable_ratio": "0.1",
+    "max_compaction_lag_ms": "1000",
+    "delete_retention_ms": "2000",
+}
+"""So that there are many passes, and tombstones go while a broker is away."""
+
 
 @dataclass(frozen=True)
 class Plan:
@@ -61,6 +71,7 @@ class Plan:
     power_may_fail: bool
     snapshot_entries: int
     drop_odds: float
+    compaction_check_ms: int = 15_000
 
     @classmethod
     def draw(cls, simulation: Simulation) -> Plan:
@@ -80,6 +91,14 @@ class Plan:
             snapshot_entries=rng.choice((20, 60, 1000)),
             drop_odds=rng.choice((0.0, 0.0, 0.02)),
         )
+
+    def with_compaction(self, rng: random.Random) -> Plan:
+        """The same with a compacted topic, which in some worlds also deletes by size."""
+        deletes = (
+            {"cleanup_policy": "compact,delete", "retention_bytes": "4096"} if rng.random() < 0.3 else {}
+        )
+        table = Topic("table", 2, 3, COMPACTED | deletes)
+        return replace(self, topics=(*self.topics, table), compaction_check_ms=500)
 
     def topic_partitions(self) -> Iterator[TopicPartition]:
         for topic in self.topics:
@@ -110,7 +129,11 @@ class World:
             number: BrokerHost(simulation, number, self._settings_of(number), self._ended, self._down)
             for number in range(1, plan.brokers + 1)
         }
-        self.ledgers = {each: PartitionLedger(str(each)) for each in plan.topic_partitions()}
+        compacted = {topic.name for topic in plan.topics if "cleanup_policy" in topic.settings}
+        self.ledgers = {
+            each: PartitionLedger(str(each), is_compacted=each.topic in compacted)
+            for each in plan.topic_partitions()
+        }
         quorum = Judge(simulation, list(self.coordinators.values()), _ForgivingTroubles(simulation))
         self.quorum = quorum
         self.judge = ReplicationJudge(simulation, list(self.brokers.values()), quorum, watch, self.ledgers)
@@ -126,6 +149,7 @@ class World:
             "coordinators": ",".join(self.coordinator_addresses),
             "rack": RACKS[number % len(RACKS)],
             "retention_check_ms": "3000",
+            "compaction_check_ms": str(self.plan.compaction_check_ms),
             "checkpoint_ms": "2000",
         }
 
