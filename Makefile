@@ -7,7 +7,7 @@ STAMP  := $(VENV)/.synced
 SYNC   := UV_PROJECT_ENVIRONMENT=$(VENV) UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
 CODE   := common client coordinator broker cli tests scripts
 
-.PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
+.PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction compaction-speed fuzz crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
 .PHONY: bench-groups groups
 
 setup: $(STAMP)
@@ -96,6 +96,14 @@ catch-up: setup
 # A compacted topic under UPDATES of KEYS, readers and kill -9: compared with a dict, and replica with replica.
 compaction: setup
 	$(BIN)/python -m tests.acceptance.compaction $(or $(UPDATES),1000000) $(or $(KEYS),10000) $(or $(SEED),1)
+
+# How fast the cleaner is, and the p99 of a producer and a consumer with and without it.
+compaction-speed: setup
+	$(BIN)/python -m tests.bench.compaction $(ROUNDS)
+
+# Every property test and fuzzer with new inputs, for MINUTES, from SEED on. Prints how many inputs it tried.
+fuzz: setup
+	@$(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1)
 
 # Real processes: how long metadata and record writes stop when one of them dies, hangs or leaves; PEER=kafka:
 # and those of a real Kafka. What a second of the metadata log holds.

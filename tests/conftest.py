@@ -8,10 +8,16 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import HealthCheck, settings
 
-# No deadline: on a busy machine a slow example says nothing about the code.
+# No deadline: on a busy machine a slow example says nothing about the code. The suite tries the same inputs
+# every time; `make fuzz` looks for new ones.
 settings.register_profile(
-    "streamkeep", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True
+    "streamkeep",
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    print_blob=True,
+    derandomize=True,
 )
+settings.register_profile("fuzz", settings.get_profile("streamkeep"), derandomize=False, max_examples=1000)
 settings.load_profile("streamkeep")
 
 

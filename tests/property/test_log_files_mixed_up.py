@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from streamkeep_broker.log.checkpoints import Checkpoint
 from streamkeep_broker.replication.positions import check_position
@@ -77,6 +80,19 @@ async def test_leader_epochs_that_lost_their_end_are_built_again_from_the_log(*,
     epochs = WHOLE["leader-epochs"]
     for size in range(len(epochs)):
         await check(WHOLE | {"leader-epochs": epochs[:size]}, clean=clean)
+
+
+CONTENTS = st.builds(
+    lambda name, size: WHOLE[name][:size], st.sampled_from(NAMES), st.none() | st.integers(0, 5000)
+)
+
+
+@given(st.dictionaries(st.sampled_from(NAMES), st.none() | CONTENTS, max_size=3), st.booleans())
+def test_a_log_with_several_files_missing_cut_or_misplaced_is_right_about_what_it_gives_out(
+    changes: dict[str, bytes | None], clean: bool
+) -> None:
+    contents = {name: content for name, content in (WHOLE | changes).items() if content is not None}
+    asyncio.run(check(contents, clean=clean))
 
 
 async def test_a_file_of_more_bytes_than_it_can_have_is_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
