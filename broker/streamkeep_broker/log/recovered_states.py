@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from streamkeep_broker.log.compaction.extent import NEVER
 from streamkeep_broker.log.files import (
     LEADER_EPOCHS_NAME,
     SNAPSHOT_SUFFIX,
@@ -32,6 +33,7 @@ class RecoveredStates:
         self._snapshots = SnapshotChain(disk, directory)
         self._producers_offset = 0
         self._epochs_file_is_whole = True
+        self.compacted = NEVER
         self.epochs = LeaderEpochs()
         self.producers = ProducerStates()
 
@@ -106,6 +108,7 @@ class RecoveredStates:
 
     def take_in(self, header: FrameHeader) -> None:
         """The next frame of the log."""
+        self.compacted = self.compacted.with_frame(header)
         self.epochs.note_record(header.leader_epoch, header.base_offset)
         if header.base_offset >= self._producers_offset:
             self.producers.take_in(header)

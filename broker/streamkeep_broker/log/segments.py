@@ -240,13 +240,13 @@ class Segments:
     # --- retention ---
 
     def largest_timestamp_ms(self, number: int) -> int:
-        """Of a segment; where its time index is lost, the time of its last write stands in."""
+        """Of a segment, -1 if it has no records. If its time index is lost, the time of its last write."""
         segment = self.all[number]
         if segment.index is not None:
             return segment.index.largest_timestamp_ms
         if segment.largest is None:
             segment.largest = read_largest(self._disk, segment)
-        if segment.largest is None or segment.largest.timestamp_ms == NO_TIMESTAMP:
+        if segment.largest is None:
             return self._disk.modified_ms(segment.path)
         return segment.largest.timestamp_ms
 

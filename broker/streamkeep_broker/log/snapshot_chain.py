@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from streamkeep_broker.log.aborted_index import AbortedIndex
-from streamkeep_broker.log.compaction.extent import Extent, read_extent
+from streamkeep_broker.log.compaction.extent import Extent, read_own_extent
 from streamkeep_broker.log.files import (
     MAX_OFFSET,
     SNAPSHOT_SUFFIX,
@@ -39,7 +39,7 @@ class SnapshotChain:
         transactions = states.transactions
         if not transactions.open and not transactions.aborted.forgotten_end:
             return states
-        compacted = read_extent(self._disk, self._directory) or Extent(0, MAX_OFFSET)
+        compacted = read_own_extent(self._disk, self._directory) or Extent(0, MAX_OFFSET, MAX_OFFSET)
         if transactions.open and offset < compacted.dropped_end:
             if offset > bases[0]:
                 raise BrokenSnapshotError("compaction may have dropped the markers of its open transactions")
