@@ -174,6 +174,8 @@ SHAPES: Mapping[str, Shape] = {
                 **_PARTITION,
                 "log_start_offset": "number?",
                 "high_watermark": "number?",
+                "last_stable_offset": "number?",
+                "held_by_producer": "number?",
                 "adding_replicas": _IDS,
                 "removing_replicas": _IDS,
                 "last_members": _IDS,

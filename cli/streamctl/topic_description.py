@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from streamctl.output import Cell, Table, note
 from streamctl.partitions import state_words
@@ -25,6 +25,8 @@ _COLUMNS = {
     "elr": "ELR",
     "log_start_offset": "LOG START",
     "high_watermark": "HIGH WATERMARK",
+    "last_stable_offset": "LAST STABLE",
+    "held_by_producer": "HELD BY PRODUCER",
     "compacted_up_to": "COMPACTED",
     "state": "STATE",
 }
@@ -40,16 +42,45 @@ async def describe_topic(cluster: Cluster, name: str) -> tuple[TopicInfo, list[d
     ]
     if "compact" in settings.get("cleanup_policy", ""):
         await _add_compaction(cluster, topic, partitions)
+    await _add_transactions(cluster, name, partitions)
     return topic, partitions
 
 
 def partitions_table(partitions: Sequence[Mapping[str, Cell]]) -> Table:
-    """How far it is compacted stands there if it is."""
+    """The columns of compaction and of open transactions appear only where they say something."""
     shown = set(_COLUMNS) - (
         {"compacted_up_to"} if not any("compacted_up_to" in f for f in partitions) else set()
     )
+    if not any(fields["held_by_producer"] for fields in partitions):
+        shown -= {"last_stable_offset", "held_by_producer"}
     columns = {key: title for key, title in _COLUMNS.items() if key in shown}
     return Table(list(columns.values()), [[fields[key] for key in columns] for fields in partitions])
+
+
+async def _add_transactions(cluster: Cluster, name: str, partitions: list[dict[str, Cell]]) -> None:
+    """The last stable offset of each partition, and the producer whose open transaction holds it."""
+    answering = {
+        TopicPartition(name, number): fields
+        for number, fields in enumerate(partitions)
+        if fields["high_watermark"] is not None
+    }
+    found = await cluster.admin.list_offsets(dict.fromkeys(answering, "latest"), isolation="read_committed")
+    for each, stable in found.succeeded.items():
+        fields = answering[each]
+        high_watermark = cast(int, fields["high_watermark"])
+        fields["last_stable_offset"] = min(stable.offset, high_watermark)  # it was asked for later
+        if stable.offset < high_watermark:
+            fields["held_by_producer"] = await _oldest_open_producer(cluster, each)
+
+
+async def _oldest_open_producer(cluster: Cluster, topic_partition: TopicPartition) -> int | None:
+    try:
+        described = await cluster.admin.describe_producers(*topic_partition, open_transactions_only=True)
+    except StreamkeepError as error:
+        note(f"partition {topic_partition.partition}: {error.message or error}")
+        return None
+    oldest = min(described.producers, key=lambda each: each.open_transaction.first_offset, default=None)
+    return None if oldest is None else oldest.producer_id
 
 
 async def _add_compaction(cluster: Cluster, topic: TopicInfo, partitions: list[dict[str, Cell]]) -> None:
@@ -97,6 +128,8 @@ def _fields(partition: PartitionInfo, ends: LogEnds, required_isr: int) -> dict[
         "elr": list(partition.elr),
         "log_start_offset": log_start_offset,
         "high_watermark": high_watermark,
+        "last_stable_offset": None,
+        "held_by_producer": None,
         "adding_replicas": list(partition.adding_replicas),
         "removing_replicas": list(partition.removing_replicas),
         "last_members": list(partition.last_members),

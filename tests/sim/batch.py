@@ -13,6 +13,7 @@ from tests.sim.quorum import story as quorum_story
 from tests.sim.replication import report as replication_report
 from tests.sim.replication import story as replication_story
 from tests.sim.seed_run import Result, SeedFailedError
+from tests.sim.transactions import story as transactions_story
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,7 @@ WORLDS = {
     "groups": SimulatedWorld(groups_story.run_seed, groups_report.REQUIRED),
     "quorum": SimulatedWorld(quorum_story.run_seed, quorum_report.REQUIRED),
     "replication": SimulatedWorld(replication_story.run_seed, replication_report.REQUIRED),
+    "transactions": SimulatedWorld(transactions_story.run_seed, transactions_story.REQUIRED),
 }
 
 

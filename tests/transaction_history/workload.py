@@ -48,6 +48,11 @@ class Workload:
         self.writing = set()
         self._readers = {}
 
+    @property
+    def committing(self):
+        """Whether the latest transaction waits for the answer to its commit."""
+        return any(each.state == IN_DOUBT for each in self.ledger.attempts[-1:])
+
     async def read(self, client, name, rack=""):
         """Read all partitions from their start, until cancelled."""
         async with Consumer(client, rack=rack) as consumer:

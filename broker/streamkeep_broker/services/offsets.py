@@ -98,7 +98,8 @@ async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int
     committed = isolation == READ_COMMITTED
     if item.position == LATEST:
         end_offset = log.last_stable_offset if committed else log.high_watermark
-        if isolation == ISOLATION_UNSPECIFIED and end_offset <= log.transactions.markers_end:
+        may_end_empty = end_offset <= max(log.transactions.markers_end, log.compacted.dropped_end)
+        if isolation == ISOLATION_UNSPECIFIED and may_end_empty:
             end_offset = await _before_trailing_markers(log, end_offset)
         return FoundOffset(end_offset, -1, log.leader_epochs.at(end_offset - 1))
     if item.position == BY_TIMESTAMP:

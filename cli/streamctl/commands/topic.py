@@ -144,6 +144,9 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
 
     The high watermark is the offset of the next record to become readable. The state tells what ails a
     partition, and which replicas are being added and removed.
+
+    While a transaction is open, read-committed consumers stop at the last stable offset. It is then shown
+    with the id of the producer that holds it; `streamctl transaction list` has that producer's transaction.
     """
     from streamctl.topic_description import describe_topic
 

@@ -197,6 +197,8 @@ class _Comparison:
             verified = await self._compare(topic, partition, asked, in_sync)
             if verified.differing and key in self._compacted:
                 asked.last_values = True
+                stable = [each.last_stable_offset for each in present if each.HasField("last_stable_offset")]
+                asked.to_offset = max(from_offset, min([to_offset, *stable]))
                 verified = await self._compare(topic, partition, asked, in_sync)
         return verified
 

@@ -19,6 +19,7 @@ from streamkeep_common.records.frame import (
     LAYOUT_VERSION,
     TOMBSTONE_TIME,
     TOMBSTONES_DROPPED,
+    TRANSACTIONAL,
     FrameHeader,
     pack_header,
     records_crc,
@@ -99,6 +100,21 @@ def flagged_frame(frame: bytes, header: FrameHeader, leader_flags: int) -> bytes
     """The frame as it is, with these flags besides its own."""
     flags = header.leader_flags | leader_flags
     return pack_header(header._replace(leader_flags=flags)) + frame[FRAME_HEADER_BYTES:]
+
+
+def committed_frame(frame: bytes, header: FrameHeader) -> bytes:
+    """A batch of a committed transaction as a plain batch, which needs no marker."""
+    plain, payload = (
+        header._replace(attributes=header.attributes & ~TRANSACTIONAL),
+        frame[FRAME_HEADER_BYTES:],
+    )
+    return pack_header(plain._replace(records_crc32c=records_crc(plain[5:13], payload))) + payload
+
+
+def emptied_frame(header: FrameHeader, leader_flags: int = 0) -> bytes:
+    """A frame without records or producer that stands for the same offsets."""
+    stamp = Stamp(header.leader_epoch, header.append_time_ms, leader_flags)
+    return compacted_frame(header.base_offset, header.next_offset, stamp)
 
 
 def rest_of_frame(frame: bytes, header: FrameHeader, offset: int) -> bytes:

@@ -133,8 +133,8 @@ class RecordBatch(_message.Message):
     leader_flags: _builtins.int
     """Bits 0-7: layout version, now 1. Bit 8: every record's timestamp is append_time_ms (LogAppendTime).
     The next ones are for brokers, readers need not look at them. Bit 10: compaction has gone over these offsets.
-    Bit 9: the batch has tombstones, and append_time_ms is when compaction met them first. Bit 11: tombstones of
-    these offsets have been dropped. Others zero.
+    Bit 9: the batch has tombstones, and append_time_ms is when compaction met them first. Bit 11: tombstones or
+    markers of these offsets have been dropped. Others zero.
     """
     append_time_ms: _builtins.int
     """When the leader appended the batch, ms since 1970-01-01 UTC."""

@@ -23,8 +23,8 @@ TOPIC = Topic("flights", 4, 3, ANY_TIME)
 class GroupsWorld(World):
     """See the module."""
 
-    def __init__(self, simulation: Simulation, watch: Watch) -> None:
-        plan = replace(Plan.draw(simulation), brokers=3, topics=(TOPIC,), compaction_check_ms=2_000)
+    def __init__(self, simulation: Simulation, watch: Watch, topics: tuple[Topic, ...] = (TOPIC,)) -> None:
+        plan = replace(Plan.draw(simulation), brokers=3, topics=topics, compaction_check_ms=2_000)
         super().__init__(simulation, watch, plan)
         self.ledger = GroupLedger(self.find_group, lambda name: self.judge.metadata.image.topic_ids[name])
         rng = simulation.rng("members")
@@ -73,7 +73,8 @@ class GroupsWorld(World):
         group = self.find_group()
         if group is None:
             return ["nobody hosts the group"]
-        return [each for partition in self.ledgers if (each := self._lag(group, partition))]
+        read = [partition for partition in self.ledgers if partition.topic == TOPIC.name]
+        return [each for partition in read if (each := self._lag(group, partition))]
 
     def _lag(self, group: Group, partition: TopicPartition) -> str:
         image = self.partition_image(partition)

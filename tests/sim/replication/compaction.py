@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from streamkeep_common.records import FrameHeader, decode_batch
-from streamkeep_common.records.frame import COMPACTED
+from streamkeep_common.records.frame import ABORT, COMPACTED, CONTROL, TRANSACTIONAL
 from streamkeep_proto.v1.records_pb2 import LogSegment
 from tests.sim.replication.replica import Frame
 from tests.sim.violation import require
@@ -22,6 +22,7 @@ UNCHANGED = "compaction changes no record and no offset"
 LAST_VALUE = "the last committed value of a key is never removed"
 TOMBSTONE_KEPT = "a tombstone stays for delete_retention_ms"
 STAYS_DELETED = "a deleted key does not come back"
+UNDECIDED = "compaction leaves open transactions alone"
 LAST_SEQUENCE = "a producer's last committed batch keeps its sequences"
 
 
@@ -109,7 +110,14 @@ def judge_replica(
 ) -> None:
     """Raise InvariantError if the replica, which holds these frames, lacks what it must have."""
     written = [originals.of(frame) for frame in committed]
-    last = {record.key: (offset, each) for each in written for offset, record in each.records.items()}
+    aborted, undecided = _outcomes(written)
+    invisible = aborted | undecided
+    last = {
+        record.key: (offset, each)
+        for each in written
+        for offset, record in each.records.items()
+        if offset not in invisible
+    }
     first_held = {
         record.key: offset
         for each in reversed(held)
@@ -118,7 +126,8 @@ def judge_replica(
     }
     for offset, record in originals.removed_from(held).items():
         last_offset, original = last.get(record.key, (-1, None))
-        if offset < last_offset:
+        require(offset not in undecided, UNDECIDED, f"{name} lacks offset {offset}")
+        if offset < last_offset or offset in aborted:
             continue
         told = f"{name} lacks {record.key!r} at offset {offset}"
         require(offset == last_offset and record.value is None, LAST_VALUE, told)
@@ -130,9 +139,23 @@ def judge_replica(
     _judge_sequences(name, held, written)
 
 
+def _outcomes(written: Sequence[StoredFrame]) -> tuple[set[int], set[int]]:
+    """The offsets of the records of aborted transactions, and of open ones."""
+    aborted, undecided = set(), {}
+    for each in written:
+        if each.header.attributes & CONTROL:
+            ended = undecided.pop(each.header.producer_id, ())
+            aborted.update(ended if each.header.attributes & ABORT else ())
+        elif each.header.attributes & TRANSACTIONAL:
+            undecided.setdefault(each.header.producer_id, []).extend(each.records)
+    return aborted, set().union(*undecided.values())
+
+
 def _judge_sequences(name: str, held: Sequence[StoredFrame], written: Sequence[StoredFrame]) -> None:
     last_batches = {each.header.producer_id: each for each in written if each.header.producer_id}
     for last in last_batches.values():
+        if last.header.attributes & CONTROL:
+            continue  # its next batch begins a new epoch
         for stored in held:
             header = stored.header
             if (

@@ -141,7 +141,7 @@ class Cleaner:
         count = count_cleanable(
             sealed,
             log.largest_timestamp_ms,
-            stable_offset=min(log.last_stable_offset, log.flushed_end_offset),
+            stable_offset=min(log.transactions.stable_end(log.high_watermark), log.flushed_end_offset),
             now_ms=now_ms,
             min_compaction_lag_ms=settings.min_compaction_lag_ms,
         )
@@ -228,6 +228,7 @@ class Cleaner:
             delete_retention_ms=log.settings.delete_retention_ms,
             drop_below=end_offset if copied_up_to is None else copied_up_to,
             live_producers=list(log.producers.by_id),
+            aborted=log.transactions.aborted.overlapping(log.compacted.cleaned_end, end_offset),
         )
 
 

@@ -23,8 +23,9 @@ from streamkeep_broker.log.files import INDEX_SUFFIX, LOG_SUFFIX, TIME_INDEX_SUF
 from streamkeep_broker.log.frame_walk import Frame, FrameWalk
 from streamkeep_broker.log.segment_index import SegmentIndex
 from streamkeep_common.limits import MIB
-from streamkeep_common.records import CONTROL, TRANSACTIONAL, decode_batch, unpack_header
+from streamkeep_common.records import decode_batch, unpack_header
 from streamkeep_common.records.frame import TOMBSTONES_DROPPED
+from streamkeep_common.records.markers import AbortedBatches, AbortedRanges
 from streamkeep_common.seams import Disk, DiskFile
 
 SYNC_BYTES = 4 * MIB
@@ -45,6 +46,7 @@ class CleaningTask:
     delete_retention_ms: int
     drop_below: int
     live_producers: Sequence[int]
+    aborted: AbortedRanges = ()
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -80,15 +82,24 @@ def clean(disk: Disk, task: CleaningTask, pace: Pace) -> Iterator[CleanedSegment
     CorruptDataError for what is damaged."""
     latest = LatestOffsets(max_bytes=task.map_bytes)
     last_batches = dict.fromkeys(task.live_producers, 0)
-    mapped_end = _learn(disk, task, latest, last_batches, pace)
-    rules = Rules(task.now_ms, task.delete_retention_ms, task.cleaned_end, task.drop_below, last_batches)
+    aborted = AbortedBatches(task.aborted)
+    mapped_end = _learn(disk, task, latest, last_batches, pace, aborted=aborted)
+    rules = Rules(
+        task.now_ms, task.delete_retention_ms, task.cleaned_end, task.drop_below, last_batches, aborted
+    )
     for group in task.groups:
         if mapped := [segment for segment in group if segment[0] < mapped_end]:
             yield _Cleaning(disk, task, mapped, mapped_end, pace).run(Rewriter(latest, rules))
 
 
 def _learn(
-    disk: Disk, task: CleaningTask, latest: LatestOffsets, last_batches: dict[int, int], pace: Pace
+    disk: Disk,
+    task: CleaningTask,
+    latest: LatestOffsets,
+    last_batches: dict[int, int],
+    pace: Pace,
+    *,
+    aborted: AbortedBatches,
 ) -> int:
     """Find the last offset of each key and the last batch of each live producer in the dirty part, up to the
     offset that is returned. A producer's later batches do not count: they may still be truncated."""
@@ -100,12 +111,12 @@ def _learn(
             header = frame.header
             if header.next_offset <= task.cleaned_end:
                 continue
-            if not header.attributes & (CONTROL | TRANSACTIONAL) and header.record_count:
+            if header.record_count and header not in aborted:
                 if not latest.has_room(header.record_count):
                     return learned
                 columns = decode_batch(walk.batch(frame), check=False)
                 latest.take_in(columns.keys or [None] * len(columns), columns.offsets)
-            if header.producer_id in last_batches and not header.attributes & CONTROL:
+            if header.producer_id in last_batches:
                 last_batches[header.producer_id] = header.base_offset
             learned = header.next_offset
     return learned

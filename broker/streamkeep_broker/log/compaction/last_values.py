@@ -1,4 +1,4 @@
-"""What the records of a log say in the end: one hash over the last value of each key. Blocking.
+"""What the records of a log say in the end: one hash over the last committed value of each key. Blocking.
 
 Two replicas that were compacted differ in bytes and must have the same here. Keys that were deleted last do
 not count: one replica may have dropped that tombstone, and the other not yet.
@@ -16,7 +16,8 @@ from crc32c import crc32c
 
 from streamkeep_broker.log.compaction.latest_offsets import ENTRY_BYTES, known_as
 from streamkeep_broker.log.compaction.segment_frames import SegmentFile, frames_of
-from streamkeep_common.records import CONTROL, RecordColumns, decode_batch
+from streamkeep_common.records import RecordColumns, decode_batch
+from streamkeep_common.records.markers import AbortedBatches, AbortedRanges
 from streamkeep_common.seams import Disk
 
 MORE_PARTS = 4
@@ -33,6 +34,7 @@ class LastValuesTask:
     from_offset: int
     to_offset: int
     map_bytes: int
+    aborted: AbortedRanges
 
 
 def last_values(disk: Disk, task: LastValuesTask, pace: Callable[[int], None]) -> Iterator[dict[str, Any]]:
@@ -54,14 +56,11 @@ def _digest(
     """How many keys of that part have a value, and the sum of their hashes; None if they do not fit
     memory."""
     last: dict[bytes | None, int] = {}
+    aborted = AbortedBatches(task.aborted)
     for segment in task.segments:
         for walk, frame in frames_of(disk, Path(task.directory), segment, pace):
             header = frame.header
-            if (
-                header.next_offset <= task.from_offset
-                or header.attributes & CONTROL
-                or not header.record_count
-            ):
+            if header.next_offset <= task.from_offset or header in aborted or not header.record_count:
                 continue
             if header.base_offset >= task.to_offset:
                 break

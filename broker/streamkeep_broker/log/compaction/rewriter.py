@@ -6,6 +6,10 @@ that may still send stays by itself with its sequences, though nothing may be le
 
 A tombstone is dropped `delete_retention_ms` after this replica has cleaned it first. By then no older record
 of its key is left: a pass goes from the log's beginning upwards, and the one that met it has removed them.
+
+A pass stays below the last stable offset, so every transaction that it meets is decided. Aborted batches are
+emptied and committed ones become plain. After that only a follower that copied the original batches needs the
+marker, so a marker is kept and dropped like a tombstone: a follower that misses one copies the log again.
 """
 
 from __future__ import annotations
@@ -16,9 +20,17 @@ from typing import NamedTuple
 from streamkeep_broker.log.compaction.joined_batch import JoinedBatch
 from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
 from streamkeep_common.limits import KIB
-from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, RecordColumns, decode_batch
-from streamkeep_common.records.compacted import flagged_frame
+from streamkeep_common.records import (
+    CONTROL,
+    TRANSACTIONAL,
+    FrameHeader,
+    RecordColumns,
+    decode_batch,
+    unpack_header,
+)
+from streamkeep_common.records.compacted import committed_frame, emptied_frame, flagged_frame
 from streamkeep_common.records.frame import COMPACTED, TOMBSTONE_TIME, TOMBSTONES_DROPPED
+from streamkeep_common.records.markers import AbortedBatches
 from streamkeep_proto.v1.records_pb2 import LogSegment
 
 UNCHANGED_FROM_BYTES = 64 * KIB
@@ -36,6 +48,7 @@ class Rules(NamedTuple):
     """Tombstones from this offset on stay: somebody copies the log and has not come so far."""
     last_batches: Mapping[int, int]
     """For each producer that may still send, the offset from which its batches keep their sequences."""
+    aborted: AbortedBatches
 
 
 class Left(NamedTuple):
@@ -59,12 +72,16 @@ class Rewriter:
         self.tombstones_dropped_end = 0
         """The offset after the last tombstone that is."""
         self.has_tombstones = False
-        """Whether any tombstone was kept."""
+        """Whether any tombstone or marker was kept."""
 
     def take(self, frame: bytes, header: FrameHeader) -> list[bytes]:
         """The next frame, whose checksums were verified. CorruptDataError if its records cannot be opened."""
-        if header.attributes & (CONTROL | TRANSACTIONAL):
+        if header.attributes & CONTROL and self._keeps_marker(header):
+            self.has_tombstones = True
             return [*self.finish(), flagged_frame(frame, header, COMPACTED)]
+        if header.attributes & TRANSACTIONAL:
+            frame = self._decided(frame, header)
+            header = unpack_header(frame)
         (batch,) = LogSegment.FromString(frame).batches
         columns = decode_batch(batch, check=False, null_headers=True)
         left = self._judge(header, columns)
@@ -91,6 +108,21 @@ class Rewriter:
         """What has been joined so far."""
         joined, self._joined = self._joined, None
         return [] if joined is None else joined.frames()
+
+    def _keeps_marker(self, header: FrameHeader) -> bool:
+        rules = self._rules
+        is_recent = rules.now_ms - header.append_time_ms < rules.delete_retention_ms
+        return is_recent or header.base_offset >= rules.drop_below
+
+    def _decided(self, frame: bytes, header: FrameHeader) -> bytes:
+        """The plain frame that takes the place of a transactional batch or an expired marker."""
+        if header.attributes & CONTROL:
+            self.tombstones_dropped_end = header.next_offset
+            return emptied_frame(header, TOMBSTONES_DROPPED)
+        if header in self._rules.aborted:
+            self.removed += header.record_count
+            return emptied_frame(header)
+        return committed_frame(frame, header)
 
     def _judge(self, header: FrameHeader, columns: RecordColumns) -> Left:
         rules, offsets, values = self._rules, columns.offsets, columns.values

@@ -49,6 +49,7 @@ async def _hash(
             from_offset=from_offset,
             to_offset=to_offset,
             map_bytes=map_bytes,
+            aborted=log.transactions.aborted.overlapping(from_offset, to_offset),
         )
         try:
             async with aclosing(heavy_work.do({"kind": LAST_VALUES, "task": asdict(task)})) as results:

@@ -1,0 +1,14 @@
+"""Whole clusters with transactions through everything that can go wrong, seed by seed.
+
+make sim WORLD=transactions SEEDS=200 FROM=0        make sim WORLD=transactions SEED=17 (with its trace)
+"""
+
+import pytest
+
+from tests.sim.seeds import seeds
+from tests.sim.transactions.story import run_seed
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+def test_transactions_take_effect_whole_and_once_or_not_at_all(seed):
+    assert run_seed(seed).counts["transaction committed"]
