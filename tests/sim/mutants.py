@@ -37,6 +37,7 @@ from tests.sim.groups import mutants as groups_mutants
 from tests.sim.mutant import Mutant, StumbledError, look_with
 from tests.sim.quorum.story import run_seed
 from tests.sim.replication import mutants as replication_mutants
+from tests.sim.transactions import mutants as transactions_mutants
 
 MAX_SEEDS = 400
 """A mutant that so many seeds do not see has survived."""
@@ -175,6 +176,7 @@ MUTANTS = (
     ),
     *replication_mutants.MUTANTS,
     *groups_mutants.MUTANTS,
+    *transactions_mutants.MUTANTS,
 )
 
 

@@ -202,6 +202,14 @@ class Program:
             await asyncio.sleep(self._rng.uniform(0, self._workload.pause_s / 4))
 
 
+PROGRAMS = {
+    "seller-1": Program.write,
+    "seller-2": Program.write,
+    "clerk-1": Program.process,
+    "clerk-2": Program.process,
+}
+
+
 async def _next_if_there(consumer):
     try:
         async with asyncio.timeout(0.002):

@@ -78,15 +78,19 @@ class WritableLog(ReadableLog):
         if batch.attributes & TRANSACTIONAL:
             self.producers.take_in(unpack_header(header))
         elif batch.producer_id:  # what a broker writes itself has none
-            self.producers.record(
-                batch.producer_id,
-                batch.producer_epoch,
-                base_sequence=batch.base_sequence,
-                last_offset_delta=last_offset_delta,
-                base_offset=base_offset,
-                append_time_ms=now_ms,
-            )
+            self._record(batch, base_offset, now_ms)
         return Appended(base_offset, next_offset, now_ms)
+
+    def _record(self, batch: RecordBatch, base_offset: int, now_ms: int) -> None:
+        """As `ProducerStates.take_in` for a plain batch, without the cost of unpacking its header."""
+        self.producers.record(
+            batch.producer_id,
+            batch.producer_epoch,
+            base_sequence=batch.base_sequence,
+            last_offset_delta=batch.last_offset_delta,
+            base_offset=base_offset,
+            append_time_ms=now_ms,
+        )
 
     def append_frames(self, frames: bytes, *, previous_end_offset: int, leader_epoch: int) -> None:
         """Store a leader's frames as they are; `previous_end_offset` is where the log must end for that.

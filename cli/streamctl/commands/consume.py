@@ -153,6 +153,7 @@ streamctl consume flights -g delays
     "--isolation",
     type=click.Choice(("read_committed", "read_uncommitted")),
     default="read_committed",
+    metavar="LEVEL",
     show_default=True,
     help="read_committed leaves out aborted records, and a partition ends at its first open transaction."
     " read_uncommitted prints everything.",

@@ -146,20 +146,26 @@ class ConsumerBase:
         self._put_back_records()
         readers = [
             self._fetcher.reader_at(each, topic_ids[each], offset)
-            or PartitionReader(
-                each,
-                topic_ids[each],
-                offset,
-                window_bytes,
-                null_headers=self._options.null_headers,
-                isolation=self._options.isolation,
-            )
+            or self._new_reader(each, topic_ids[each], offset, window_bytes)
             for each, offset in offsets.items()
         ]
         for reader in readers:
             reader.paused = False
         self._fetcher.assign(readers, window_bytes=window_bytes)
         self._assigned()
+
+    def _new_reader(
+        self, partition: TopicPartition, topic_id: bytes, offset: int, window_bytes: int
+    ) -> PartitionReader:
+        options = self._options
+        return PartitionReader(
+            partition,
+            topic_id,
+            offset,
+            window_bytes,
+            null_headers=options.null_headers,
+            isolation=options.isolation,
+        )
 
     def _check_assignable(self) -> None:
         """Raise if partitions cannot be assigned by hand now."""

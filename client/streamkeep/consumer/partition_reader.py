@@ -60,15 +60,13 @@ class PartitionReader:
         self.topic_partition = topic_partition
         self.topic_id = topic_id
         self.mark = object()
-        """Of the batches that come from here: what another reader of the partition has taken is not put back.
-        """
+        """Of the batches that come from here: what another reader has taken is not put back."""
         self.position = self.fetch_offset = max(offset, 0)
         self.begins_anywhere = offset == BEGINNING
         """It reads from the log start, which is not known yet."""
-        self.high_watermark = UNKNOWN
+        self.high_watermark = self.log_start_offset = UNKNOWN
         self.end_offset = UNKNOWN
         """How far its isolation level lets it read, as last heard."""
-        self.log_start_offset = UNKNOWN
         self.subscription = NOT_SUBSCRIBED
         self.failure: StreamkeepError | None = None
         """Raised when all that was fetched before it has been handed out; only a seek takes it away."""
@@ -87,8 +85,7 @@ class PartitionReader:
         self._isolation = isolation_level(isolation)
         self._last_read_epoch = last_read_epoch
         self._buffer: deque[_Fetched | ConsumedBatch] = deque()
-        self.buffered_bytes = 0
-        self._handed_out_bytes = 0
+        self.buffered_bytes = self._handed_out_bytes = 0
 
     def has_outcome(self) -> bool:
         """`take` would give a batch or raise."""

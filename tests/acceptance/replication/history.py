@@ -8,7 +8,8 @@ read them, alone and as members of a group, and all of it is written down. FAULT
 with commas: kill, stop, term, cut, alone (a leader with its clients), behind (the followers of a leader that
 dies), full, slow, hang, both (the active coordinator and a broker), majority (of the brokers), empty (a disk
 is lost), move (a partition leaves a broker and comes back). Beside them a compacted topic is updated, and
-compared with a dict all the time (`table.py`).
+compared with a dict all the time (`table.py`). Transactional programs commit, abort, stall and die, and
+their records and offsets must take effect exactly once or not at all (`transactions.py`).
 
 At the end everything is mended, all replicas come back in sync, the group reads what is left, the log is
 drained, the history is judged (`judge.py`, `places.py`) and the replicas are compared byte by byte. Exit code
@@ -38,6 +39,7 @@ from tests.acceptance.replication.nemesis import KINDS, WELL_AGAIN_S, Nemesis
 from tests.acceptance.replication.places import Places
 from tests.acceptance.replication.status import LOOK_AGAIN_S, all_in_sync, differing_replicas, topic_when
 from tests.acceptance.replication.table import TABLE, Table
+from tests.acceptance.replication.transactions import Transactions
 from tests.integration.cluster import Cluster
 from tests.integration.links import Links
 
@@ -87,6 +89,7 @@ class Soak:
             cluster.bootstrap, forked(), keys=TABLE_KEYS, delete_retention_s=DELETE_RETENTION_S
         )
         self._left_in_table = 0
+        self._transactions = Transactions(cluster.bootstrap, admin, forked())
 
     def _tell(self, what: str) -> None:
         print(f"{self.run.now_s():8.1f} s  {what}", flush=True)
@@ -101,7 +104,8 @@ class Soak:
         async with asyncio.TaskGroup() as group:
             reading = [group.create_task(reader.run()) for reader in self._readers]
             await topic_when(self._admin, OFFSETS_TOPIC, all_in_sync)
-            await self._write_under_faults(minutes)
+            async with self._transactions.running(TABLE_SETTINGS, settle_s=WELL_AGAIN_S):
+                await self._write_under_faults(minutes)
             await topic_when(self._admin, TOPIC, all_in_sync, within_s=WELL_AGAIN_S)
             await self._group_read_all()
             for task in reading:
@@ -160,7 +164,7 @@ class Soak:
         if not enough:
             print("too little was acknowledged for this to mean anything")
         return (
-            self._report_table()
+            all([self._report_table(), self._transactions.report(minutes)])
             and enough
             and not (verdict.findings or places.findings or differing or never)
         )

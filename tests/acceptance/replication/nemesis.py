@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from streamkeep import Admin
 from streamkeep.errors import InvalidReplicaAssignmentError, StreamkeepError
 from streamkeep_common.topics import OFFSETS_TOPIC
+from tests.acceptance.replication import transactions
 from tests.acceptance.replication.clients import TOPIC
 from tests.acceptance.replication.status import all_in_sync, topic_when
 from tests.acceptance.replication.table import TABLE
@@ -190,7 +191,7 @@ class Nemesis:
 
     async def _empty(self) -> str:
         """A broker loses its disk and comes back under its old id. The others must have everything."""
-        for topic in (TOPIC, TABLE, OFFSETS_TOPIC):
+        for topic in (TOPIC, TABLE, OFFSETS_TOPIC, *transactions.TOPICS):
             await topic_when(self._admin, topic, all_in_sync, within_s=WELL_AGAIN_S)
         broker = await self._broker()
         server = self._cluster.brokers[broker]
@@ -198,7 +199,7 @@ class Nemesis:
         shutil.rmtree(self._cluster.data_dir(broker))
         lasted = await self._wait()
         await self._cluster.start(server)
-        for topic in (TOPIC, TABLE, OFFSETS_TOPIC):
+        for topic in (TOPIC, TABLE, OFFSETS_TOPIC, *transactions.TOPICS):
             await topic_when(self._admin, topic, all_in_sync, within_s=WELL_AGAIN_S)
         return f"{server.name} for {lasted}"
 

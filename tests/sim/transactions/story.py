@@ -1,12 +1,15 @@
-"""One seed: replication, a group, compaction and transactions under faults for a minute, then the verdict."""
+"""One seed: replication, a group, compaction and transactions under faults, then the verdict."""
 
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
 from streamkeep_common import topics
 from streamkeep_coordinator.metadata import internal_topics
+from tests.sim import seed_run
 from tests.sim.groups import report as groups_report
 from tests.sim.groups import story as groups
+from tests.sim.groups import world as groups_world
+from tests.sim.replication import world as replication_world
 from tests.sim.replication.counting import counting
 from tests.sim.replication.recovery import recover
 from tests.sim.replication.watching import Watch
@@ -14,7 +17,14 @@ from tests.sim.seed_run import Result, run_story, trouble, until
 from tests.sim.transactions.faults import FAULTS
 from tests.sim.transactions.world import TransactionsWorld
 
-TRANSACTIONS_PARTITIONS = 2
+SMALLER = (
+    (topics, "TRANSACTIONS_PARTITIONS", 2),
+    (internal_topics, "TRANSACTIONS_PARTITIONS", 2),
+    (replication_world, "WRITERS", 1),
+    (groups_world, "MEMBERS", 2),
+    (seed_run, "FAULTY_S", 40.0),
+)
+"""So that a seed takes about as long as one of the other worlds."""
 
 REQUIRED = (
     *groups_report.REQUIRED,
@@ -47,11 +57,9 @@ async def story(simulation, watch):
 
 @contextmanager
 def shortened(watch):
-    with (
-        groups.shortened(watch),
-        patch.object(topics, "TRANSACTIONS_PARTITIONS", TRANSACTIONS_PARTITIONS),
-        patch.object(internal_topics, "TRANSACTIONS_PARTITIONS", TRANSACTIONS_PARTITIONS),
-    ):
+    with groups.shortened(watch), ExitStack() as stack:
+        for module, name, value in SMALLER:
+            stack.enter_context(patch.object(module, name, value))
         yield
 
 

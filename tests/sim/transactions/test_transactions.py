@@ -9,6 +9,6 @@ from tests.sim.seeds import seeds
 from tests.sim.transactions.story import run_seed
 
 
-@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("seed", seeds(1))
 def test_transactions_take_effect_whole_and_once_or_not_at_all(seed):
     assert run_seed(seed).counts["transaction committed"]

@@ -13,17 +13,11 @@ from tests.sim.groups.world import TOPIC, GroupsWorld
 from tests.sim.replication.world import ANY_TIME, COMPACTED, RACKS, Topic
 from tests.sim.victim import wake
 from tests.transaction_history.ledger import BALANCES
-from tests.transaction_history.workload import PARTITIONS, Program, Workload
+from tests.transaction_history.workload import PARTITIONS, PROGRAMS, Program, Workload
 
 TOPICS = (replace(TOPIC, partitions=2), Topic("table", 1, 3, COMPACTED))
 ROLLING = {**ANY_TIME, "segment_bytes": "4096"}
 """So that recovery needs the aborted transactions of many snapshots."""
-PROGRAMS = {
-    "seller-1": Program.write,
-    "seller-2": Program.write,
-    "clerk-1": Program.process,
-    "clerk-2": Program.process,
-}
 
 
 class ProgramHost:
@@ -66,7 +60,7 @@ class TransactionsWorld(GroupsWorld):
 
     def __init__(self, simulation, watch):
         super().__init__(simulation, watch, TOPICS)
-        self.workload = Workload(simulation.note, pause_s=2.0)
+        self.workload = Workload(simulation.note, pause_s=3.0)
         self.members += [ProgramHost(self, name, work) for name, work in PROGRAMS.items()]
         self.requests = deque(maxlen=24)
         """The latest requests about transactions, for a network that delivers them again."""
@@ -82,8 +76,10 @@ class TransactionsWorld(GroupsWorld):
 
     async def begin(self):
         await super().begin()
-        for name, rack in (("auditor-1", ""), ("auditor-2", RACKS[1])):
-            self.run_on(self.simulation.machine(name), partial(self.workload.read, name=name, rack=rack))
+        rack = self.rng.choice(("", RACKS[1]))
+        self.run_on(
+            self.simulation.machine("auditor"), partial(self.workload.read, name="auditor", rack=rack)
+        )
 
     async def _create_topics(self):
         await super()._create_topics()

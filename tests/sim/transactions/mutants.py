@@ -1,0 +1,73 @@
+"""Transactions broken on purpose."""
+
+from unittest.mock import patch
+
+from streamkeep_broker.groups import pending_offsets
+from streamkeep_broker.groups.offsets import offset_record
+from streamkeep_broker.groups.records import offset_change
+from streamkeep_broker.log.producer_states import ProducerStates
+from streamkeep_broker.log.readable_log import ReadableLog
+from streamkeep_broker.transactions.hosted import HostedTransactions
+from streamkeep_common.records.frame import ABORT
+from tests.sim.mutant import Mutant, look_with
+from tests.sim.transactions.story import run_seed
+
+
+def in_the_simulated_transactions(seed):
+    return look_with(run_seed, seed)
+
+
+def markers_without_epoch_check():
+    return patch.object(ProducerStates, "has_reached", lambda *_: False)
+
+
+def offsets_before_the_marker():
+    rightly = pending_offsets.stage
+
+    def stage(group, request, *, image, now_ms):
+        return rightly(group, request, image=image, now_ms=now_ms) + [
+            offset_change(group.name, topic.topic_id, item.partition, offset_record(item, now_ms))
+            for topic in request.topics
+            for item in topic.partitions
+        ]
+
+    return patch.object(pending_offsets, "stage", stage)
+
+
+def sequences_outlive_an_abort():
+    rightly = ProducerStates._take_in_marker
+
+    def take_in_marker(self, header):
+        before = self.by_id.get(header.producer_id)
+        rightly(self, header)
+        if before is not None and header.attributes & ABORT:
+            self.by_id[header.producer_id].batches = before.batches
+
+    return patch.object(ProducerStates, "_take_in_marker", take_in_marker)
+
+
+def read_past_the_last_stable_offset():
+    return patch.object(ReadableLog, "last_stable_offset", property(lambda log: log.high_watermark))
+
+
+def markers_before_prepare_is_durable():
+    async def at_once(_self, _stored):
+        return
+
+    return patch.object(HostedTransactions, "_wait_until_durable", at_once)
+
+
+MUTANTS = tuple(
+    Mutant(name, mistake, break_it, in_the_simulated_transactions)
+    for name, mistake, break_it in (
+        ("marker-of-any-epoch", "a repeated marker ends the next transaction", markers_without_epoch_check),
+        ("offsets-before-marker", "offsets count before their commit marker", offsets_before_the_marker),
+        ("dedup-after-abort", "new batches pass for duplicates of aborted ones", sequences_outlive_an_abort),
+        ("no-last-stable-offset", "open transactions are read", read_past_the_last_stable_offset),
+        (
+            "markers-before-prepare",
+            "markers leave before the outcome is durable",
+            markers_before_prepare_is_durable,
+        ),
+    )
+)
