@@ -93,7 +93,12 @@ class Broker:
         self._leaving = self._make_leaving()
         self.budget = self._make_budget()
         self._show_metrics()
-        self._producers = self._make_producers_service()
+        self._make_services()
+
+    def _make_services(self) -> None:
+        self._producers = ProducersService(
+            allocate_block=self.session.allocate_producer_ids, partitions=self.partitions
+        )
         self._transactions = self._make_transactions()
         self._produce = self._make_produce_service()
         self._fetch = self._make_fetch_service()
@@ -170,9 +175,6 @@ class Broker:
         self.metrics.replicas.watch(self.partitions, self.replicas.following)
         self.logs.on_flush = self.metrics.flushed
         self.metrics.watch_heavy_work(self.logs.cleaner, self.logs.scrubber)
-
-    def _make_producers_service(self) -> ProducersService:
-        return ProducersService(allocate_block=self.session.allocate_producer_ids, partitions=self.partitions)
 
     def _make_produce_service(self) -> ProduceService:
         return ProduceService(

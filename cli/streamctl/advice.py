@@ -13,8 +13,10 @@ _ADVICE = {
     "DELIVERY_TIMEOUT": "The records may be stored or not: `streamctl consume` shows what is. --timeout"
     " allows more time.",
     "INVALID_SETTING": "`streamctl config list topic` shows what each setting takes.",
+    "INVALID_TRANSACTION_STATE": "`streamctl transaction list` shows the state of each transaction.",
     "OFFSET_OUT_OF_RANGE": "`streamctl offset list` shows where each partition begins and ends.",
     "TIMED_OUT": "It may still happen: look before you repeat it, or allow more time with --timeout.",
+    "TRANSACTION_OUTCOME_UNKNOWN": "`streamctl transaction describe` shows the outcome.",
     "UNKNOWN_SETTING": "`streamctl config list topic` shows every setting.",
 }
 """By name of ErrorCode; the advice of all others is good here, too."""

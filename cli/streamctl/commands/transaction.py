@@ -32,6 +32,14 @@ _Aborted = tuple[str | None, int, int]
 """Transactional id, producer id and epoch."""
 
 
+class _LongNamedCommand(click.Command):
+    """Breaks its usage line between words on a narrow terminal; click never breaks a command's path."""
+
+    def format_usage(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        program, _, path = ctx.command_path.partition(" ")
+        formatter.write_usage(program, " ".join([path, *self.collect_usage_pieces(ctx)]))
+
+
 @click.group(cls=NounGroup)
 def transaction() -> None:
     """Show transactions, find those that hold readers up, and abort them."""
@@ -81,8 +89,8 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     look(invocation, watch_s, lambda cluster: cluster.admin.describe_transaction(name), show)
 
 
-@transaction.command("find-hanging")
-@click.argument("names", metavar="[TOPIC[:PARTITION]]...", nargs=-1, shell_complete=completion.partitions)
+@transaction.command("find-hanging", cls=_LongNamedCommand)
+@click.argument("names", metavar="[TOPIC[:N]]...", nargs=-1, shell_complete=completion.partitions)
 @click.option(
     "--older-than",
     "older_than_s",

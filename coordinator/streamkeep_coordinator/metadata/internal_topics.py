@@ -29,7 +29,7 @@ INTERNAL_REPLICAS = 3
 """Fewer brokers: as many as there are, and more when more join."""
 
 _NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transaction"}
-_SEGMENT_BYTES = {OFFSETS_TOPIC: 100 * MIB, TRANSACTIONS_TOPIC: MIB}
+_SEGMENT_BYTES = MIB
 """A new host replays the active segment, which is never compacted, while commits wait."""
 
 
@@ -40,7 +40,7 @@ def create_internal_topic(
     check_level(image, INTERNAL_TOPIC_LEVELS[name], _NEEDED_BY[name])
     draft = Draft(image)
     if image.topic(name) is None:
-        settings = {CLEANUP_POLICY: COMPACT, "segment_bytes": str(_SEGMENT_BYTES[name])}
+        settings = {CLEANUP_POLICY: COMPACT, "segment_bytes": str(_SEGMENT_BYTES)}
         partitions = OFFSETS_PARTITIONS if name == OFFSETS_TOPIC else TRANSACTIONS_PARTITIONS
         new = NewTopic(name=name, partitions=partitions, settings=settings)
         create_topic(draft, new, chosen_id, defaults, internal=True)

@@ -164,7 +164,6 @@ BREAKS: dict[str, Break] = {
     "codec": _add_bits(7),
     "attributes": _add_bits(1 << 8),
     "control": _add_bits(1 << 5),
-    "transaction": _add_bits(1 << 4),
     "stamped": _set("base_offset", 1),
     "count": _set("record_count", 131_073),
     "delta": _set("last_offset_delta", 5),

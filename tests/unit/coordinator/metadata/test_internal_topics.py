@@ -9,7 +9,7 @@ import pytest
 
 from streamkeep_common.errors import InternalTopicError, TopicExistsError, UnsupportedFeatureError, from_proto
 from streamkeep_common.image import ClusterImage, apply
-from streamkeep_common.topics import OFFSETS_TOPIC
+from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
 from streamkeep_coordinator.metadata.create import TopicDefaults, add_partitions, create_topics
@@ -50,7 +50,7 @@ def with_brokers(image: ClusterImage, first: int, last: int) -> ClusterImage:
             broker_epoch=1,
             directory_ids=[bytes([broker_id]) * 16],
             min_feature_level=1,
-            max_feature_level=4,
+            max_feature_level=5,
         )
         records.append(MetadataRecord(broker=registration))
         records.append(MetadataRecord(broker_fenced=BrokerFencedRecord(broker_id=broker_id, broker_epoch=1)))
@@ -104,15 +104,23 @@ def test_clients_can_neither_make_delete_nor_grow_it_nor_have_it_forget_by_age()
     assert [type(from_proto(error)) for error in errors] == [InternalTopicError] * 6
 
 
-def test_an_upgrade_waits_until_a_users_own_topic_has_given_the_name_back() -> None:
-    image = cluster(1, level=3)
-    image = carry_out(image, create(image, OFFSETS_TOPIC))
-    topic = image.topic(OFFSETS_TOPIC)
+@pytest.mark.parametrize(("name", "level"), [(OFFSETS_TOPIC, 3), (TRANSACTIONS_TOPIC, 4)])
+def test_an_upgrade_waits_until_a_users_own_topic_has_given_the_name_back(name: str, level: int) -> None:
+    image = cluster(1, level=level)
+    image = carry_out(image, create(image, name))
+    topic = image.topic(name)
     assert topic is not None and not topic.internal, "at that level it is a name like any other"
-    with pytest.raises(TopicExistsError, match=OFFSETS_TOPIC):
+    with pytest.raises(TopicExistsError, match=name):
         upgrade_features(image, UpgradeFeaturesRequest())
-    image = carry_out(image, delete_topics(image, DeleteTopicsRequest(names=[OFFSETS_TOPIC])))
-    assert upgrade_features(image, UpgradeFeaturesRequest()).answer.level == 4
+    image = carry_out(image, delete_topics(image, DeleteTopicsRequest(names=[name])))
+    assert upgrade_features(image, UpgradeFeaturesRequest()).answer.level == 5
+
+
+def test_transactions_below_their_level_name_the_command_that_helps() -> None:
+    with pytest.raises(UnsupportedFeatureError, match=r"needs feature level 5.*cluster upgrade"):
+        create_internal_topic(
+            cluster(1), name=TRANSACTIONS_TOPIC, chosen_id=b"i" * 16, defaults=TopicDefaults()
+        )
 
 
 def test_it_gets_more_replicas_when_more_brokers_have_joined() -> None:
