@@ -7,7 +7,7 @@ STAMP  := $(VENV)/.synced
 SYNC   := UV_PROJECT_ENVIRONMENT=$(VENV) UV_PYTHON_DOWNLOADS=never UV_PYTHON_INSTALL_DIR=$(VENV)/none $(BIN)/uv sync --quiet --no-cache --frozen --all-extras
 CODE   := common client coordinator broker cli tests scripts examples
 
-.PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction exactly-once crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
+.PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction compaction-speed fuzz exactly-once crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
 .PHONY: bench-groups groups
 
 .PHONY: bench-streams streams-flights streams-soak
@@ -120,6 +120,14 @@ compaction: setup
 exactly-once: setup
 	$(BIN)/python -m tests.acceptance.exactly_once $(or $(DURATION),120) $(or $(SEED),1)
 
+# How fast the cleaner is, and the p99 of a producer and a consumer with and without it.
+compaction-speed: setup
+	$(BIN)/python -m tests.bench.compaction $(ROUNDS)
+
+# Every property test and fuzzer with new inputs, for MINUTES, from SEED on. Prints how many inputs it tried.
+fuzz: setup
+	@$(BIN)/python -m tests.fuzz --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1)
+
 # Real processes: how long metadata and record writes stop when one of them dies, hangs or leaves; PEER=kafka:
 # and those of a real Kafka. What a second of the metadata log holds.
 failover: setup
@@ -140,10 +148,11 @@ damage: setup
 
 # What the suite runs in small, run long: kill -9 of a broker while producing, and simulated power cuts.
 crash: setup
-	KILLS=$(or $(KILLS),20) SEEDS=$(or $(SEEDS),1000) $(BIN)/pytest -n 2 -q --timeout 3600 tests/integration/crash tests/sim --ignore tests/sim/quorum --ignore tests/sim/replication tests/unit/broker/test_crashes.py tests/unit/coordinator/test_durability.py
+	KILLS=$(or $(KILLS),20) SEEDS=$(or $(SEEDS),1000) $(BIN)/pytest -n 2 -q --timeout 3600 tests/integration/crash tests/sim --ignore tests/sim/quorum --ignore tests/sim/replication --ignore tests/sim/transactions tests/unit/broker/test_crashes.py tests/unit/coordinator/test_durability.py
 
-# The quorum, and whole clusters with replicas, in virtual time under every fault: SEEDS in all, half of them each one's, FROM one on,
-# over all cores; or one SEED with its whole trace. WORLD=quorum|replication is one of the two alone.
+# The quorum, and whole clusters with replicas, in virtual time under every fault: SEEDS in all, shared by the worlds, FROM one on,
+# over all cores; or one SEED with its whole trace. WORLD=quorum|replication|groups|transactions is one alone;
+# the last has replication, a group and compaction in it too.
 sim: setup
 	@$(BIN)/python -m tests.sim $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
 

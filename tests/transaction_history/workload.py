@@ -48,6 +48,11 @@ class Workload:
         self.writing = set()
         self._readers = {}
 
+    @property
+    def committing(self):
+        """Whether the latest transaction waits for the answer to its commit."""
+        return any(each.state == IN_DOUBT for each in self.ledger.attempts[-1:])
+
     async def read(self, client, name, rack=""):
         """Read all partitions from their start, until cancelled."""
         async with Consumer(client, rack=rack) as consumer:
@@ -195,6 +200,14 @@ class Program:
             await asyncio.sleep(TIMEOUT_S * self._rng.uniform(0.9, 1.5))
         elif luck > 0.8:
             await asyncio.sleep(self._rng.uniform(0, self._workload.pause_s / 4))
+
+
+PROGRAMS = {
+    "seller-1": Program.write,
+    "seller-2": Program.write,
+    "clerk-1": Program.process,
+    "clerk-2": Program.process,
+}
 
 
 async def _next_if_there(consumer):

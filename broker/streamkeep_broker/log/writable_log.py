@@ -15,8 +15,8 @@ from streamkeep_broker.log.recent_frames import RecentFrames
 from streamkeep_broker.log.segment import Segment
 from streamkeep_common.errors import InvalidBatchError, StorageFailedError
 from streamkeep_common.records.frame import (
+    COMPACTED,
     FRAME_HEADER_BYTES,
-    TOMBSTONES_DROPPED,
     TRANSACTIONAL,
     FrameHeader,
     stamp,
@@ -78,15 +78,19 @@ class WritableLog(ReadableLog):
         if batch.attributes & TRANSACTIONAL:
             self.producers.take_in(unpack_header(header))
         elif batch.producer_id:  # what a broker writes itself has none
-            self.producers.record(
-                batch.producer_id,
-                batch.producer_epoch,
-                base_sequence=batch.base_sequence,
-                last_offset_delta=last_offset_delta,
-                base_offset=base_offset,
-                append_time_ms=now_ms,
-            )
+            self._record(batch, base_offset, now_ms)
         return Appended(base_offset, next_offset, now_ms)
+
+    def _record(self, batch: RecordBatch, base_offset: int, now_ms: int) -> None:
+        """As `ProducerStates.take_in` for a plain batch, without the cost of unpacking its header."""
+        self.producers.record(
+            batch.producer_id,
+            batch.producer_epoch,
+            base_sequence=batch.base_sequence,
+            last_offset_delta=batch.last_offset_delta,
+            base_offset=base_offset,
+            append_time_ms=now_ms,
+        )
 
     def append_frames(self, frames: bytes, *, previous_end_offset: int, leader_epoch: int) -> None:
         """Store a leader's frames as they are; `previous_end_offset` is where the log must end for that.
@@ -139,8 +143,8 @@ class WritableLog(ReadableLog):
                 epoch = header.leader_epoch
                 self.leader_epochs.note_record(epoch, header.base_offset)
             self.producers.take_in(header)
-            if header.leader_flags & TOMBSTONES_DROPPED:
-                self.compacted = self.compacted._replace(dropped_end=header.next_offset)
+            if header.leader_flags & COMPACTED:
+                self.compacted = self.compacted.with_frame(header)
                 self._is_extent_unsaved = True
 
     def _write(self, frame: bytes, next_offset: int, timestamp_ms: int) -> None:

@@ -46,7 +46,7 @@ def _replica(log: PartitionLog) -> LogDirReplica:
         high_watermark=log.high_watermark,
         flushed_end_offset=log.flushed_end_offset,
         log_end_offset=log.log_end_offset,
-        compacted_end=log.compacted.cleaned_end,
+        compacted_end=log.compacted.compacted_end,
         last_stable_offset=log.last_stable_offset,
         markers_end=log.transactions.markers_end,
     )

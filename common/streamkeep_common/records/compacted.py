@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from streamkeep_common.errors import BatchTooLargeError
-from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_RECORDS_PER_BATCH, MAX_SEQUENCE
+from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_RECORDS_BYTES, MAX_RECORDS_PER_BATCH, MAX_SEQUENCE
 from streamkeep_common.records.codecs import Codec, codec_of, compress
 from streamkeep_common.records.decode import decode_batch
 from streamkeep_common.records.encode import serialize_records, split_timestamps
@@ -19,6 +19,7 @@ from streamkeep_common.records.frame import (
     LAYOUT_VERSION,
     TOMBSTONE_TIME,
     TOMBSTONES_DROPPED,
+    TRANSACTIONAL,
     FrameHeader,
     pack_header,
     records_crc,
@@ -62,8 +63,8 @@ def compacted_frame(
         base_ms, max_ms, deltas = split_timestamps(timestamps_ms, len(values))
         pieces = serialize_records(values, keys, deltas, headers)
         is_dense = len(values) == next_offset - base_offset
-        payload = compress(codec, b"".join([*pieces, b"" if is_dense else _places(base_offset, offsets)]))
-    _check_size(payload)
+        records = b"".join([*pieces, b"" if is_dense else _places(base_offset, offsets)])
+        payload = _compress(codec, records)
     produced = (
         codec,
         next_offset - base_offset - 1,
@@ -84,9 +85,11 @@ def compacted_frame(
     return pack_header(FrameHeader(*stamped, 0, *produced, checksum, len(payload))) + payload
 
 
-def _check_size(payload: bytes) -> None:
-    if FRAME_HEADER_BYTES + len(payload) > MAX_BATCH_BYTES:
-        raise BatchTooLargeError(f"the batch takes {len(payload)} bytes and its header")
+def _compress(codec: Codec, records: bytes) -> bytes:
+    payload = compress(codec, records)
+    if len(records) > MAX_RECORDS_BYTES or FRAME_HEADER_BYTES + len(payload) > MAX_BATCH_BYTES:
+        raise BatchTooLargeError(f"the records take {len(records)} bytes, and {len(payload)} when stored")
+    return payload
 
 
 def _places(base_offset: int, offsets: Sequence[int]) -> bytes:
@@ -97,6 +100,21 @@ def flagged_frame(frame: bytes, header: FrameHeader, leader_flags: int) -> bytes
     """The frame as it is, with these flags besides its own."""
     flags = header.leader_flags | leader_flags
     return pack_header(header._replace(leader_flags=flags)) + frame[FRAME_HEADER_BYTES:]
+
+
+def committed_frame(frame: bytes, header: FrameHeader) -> bytes:
+    """A batch of a committed transaction as a plain batch, which needs no marker."""
+    plain, payload = (
+        header._replace(attributes=header.attributes & ~TRANSACTIONAL),
+        frame[FRAME_HEADER_BYTES:],
+    )
+    return pack_header(plain._replace(records_crc32c=records_crc(plain[5:13], payload))) + payload
+
+
+def emptied_frame(header: FrameHeader, leader_flags: int = 0) -> bytes:
+    """A frame without records or producer that stands for the same offsets."""
+    stamp = Stamp(header.leader_epoch, header.append_time_ms, leader_flags)
+    return compacted_frame(header.base_offset, header.next_offset, stamp)
 
 
 def rest_of_frame(frame: bytes, header: FrameHeader, offset: int) -> bytes:

@@ -1,0 +1,71 @@
+"""One seed: replication, a group, compaction and transactions under faults, then the verdict."""
+
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
+from streamkeep_common import topics
+from streamkeep_coordinator.metadata import internal_topics
+from tests.sim import seed_run
+from tests.sim.groups import report as groups_report
+from tests.sim.groups import story as groups
+from tests.sim.groups import world as groups_world
+from tests.sim.replication import world as replication_world
+from tests.sim.replication.counting import counting
+from tests.sim.replication.recovery import recover
+from tests.sim.replication.watching import Watch
+from tests.sim.seed_run import Result, run_story, trouble, until
+from tests.sim.transactions.faults import FAULTS
+from tests.sim.transactions.world import TransactionsWorld
+
+SMALLER = (
+    (topics, "TRANSACTIONS_PARTITIONS", 2),
+    (internal_topics, "TRANSACTIONS_PARTITIONS", 2),
+    (replication_world, "WRITERS", 1),
+    (groups_world, "MEMBERS", 2),
+    (seed_run, "FAULTY_S", 40.0),
+)
+"""So that a seed takes about as long as one of the other worlds."""
+
+REQUIRED = (
+    *groups_report.REQUIRED,
+    "tombstones dropped",
+    "copied anew for compaction",
+    "transaction committed",
+    "transaction aborted",
+    "transaction TransactionAbortedError",
+    "transaction host killed",
+    "transaction host cut off",
+    "producer died",
+    "producer stalled",
+    "request repeated",
+)
+"""Over a hundred seeds none of these may be zero."""
+
+
+async def story(simulation, watch):
+    world = TransactionsWorld(simulation, watch)
+    with counting(world):
+        await world.begin()
+        await trouble(world, FAULTS, simulation.rng("faults"))
+        simulation.note("healed")
+        world.heal()
+        await recover(world)
+        await until(lambda: not world.lag(), 60, "the group has read everything", instead=world.lag)
+        await world.finish()
+    return Result.of(simulation)
+
+
+@contextmanager
+def shortened(watch):
+    with groups.shortened(watch), ExitStack() as stack:
+        for module, name, value in SMALLER:
+            stack.enter_context(patch.object(module, name, value))
+        yield
+
+
+def run_seed(seed, *, keep_trace=False):
+    """Raises SeedFailedError."""
+    watch = Watch()
+    return run_story(
+        seed, lambda simulation: story(simulation, watch), shortened=shortened(watch), keep_trace=keep_trace
+    )
