@@ -1,6 +1,6 @@
 """Random topologies on a real cluster while processes and brokers are killed: see `make streams-soak`.
 
-Two processes run five applications at a time. One in five has the guarantee "at_least_once".
+Two processes run ten applications at a time. One in five has the guarantee "at_least_once".
 """
 
 import multiprocessing
@@ -14,11 +14,12 @@ from streamkeep.blocking import Admin, Producer
 from streamkeep.testing import Cluster
 from tests.streams.random_topology import Case, batches
 
-AT_A_TIME = 5
+AT_A_TIME = 10
 RECORDS = 200
 FAULTS_AT = (0.1, 0.25, 0.4, 0.55, 0.7, 0.85, 1.0)
 """The shares of the input that are committed when something is killed."""
-TIMEOUT_S = 180
+TIMEOUT_S = 300
+"""For each stretch between two faults."""
 
 
 def may_repeat(seed):
@@ -34,9 +35,9 @@ def work(bootstrap, seeds, state_dir):
     def run(seed):
         guarantee = "at_least_once" if may_repeat(seed) else "exactly_once"
         store = ("memory", "sqlite", "memory", "rocksdb")[seed % 4]
-        Case(seed, RECORDS, slowly, guarantee=guarantee, store=store, state_dir=state_dir).app.run(
-            bootstrap, until="end"
-        )
+        Case(
+            seed, RECORDS, slowly, guarantee=guarantee, store=store, state_dir=state_dir, commit_interval="1s"
+        ).app.run(bootstrap, until="end")
 
     with ThreadPoolExecutor(len(seeds)) as threads:
         list(threads.map(run, seeds))
@@ -61,12 +62,14 @@ def progress(admin, cases):
 
 def disturb(cluster, cases, start, rng):
     """Runs two processes to the end. Returns what was killed."""
-    workers, faults, deadline_s = [start(), start()], [], time.perf_counter() + TIMEOUT_S
+    workers, faults = [start(), start()], []
     with Admin(cluster.bootstrap) as admin:
         for number, share in enumerate(FAULTS_AT):
+            deadline_s = time.perf_counter() + TIMEOUT_S
             while (done := progress(admin, cases)) < share:
-                assert time.perf_counter() < deadline_s and not any(each.exitcode for each in workers)
-                time.sleep(0.1)
+                assert time.perf_counter() < deadline_s, f"stuck at {done:.0%} after {faults}"
+                assert not any(each.exitcode for each in workers), "a process has failed"
+                time.sleep(0.3)
             time.sleep(rng.uniform(0, 0.5))
             if number % 3 == 1:
                 cluster.restore(timeout_s=TIMEOUT_S)

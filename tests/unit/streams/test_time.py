@@ -102,6 +102,19 @@ def test_after_a_silence_the_first_partition_to_wake_makes_no_other_late():
         assert test.metrics.late == 0
 
 
+@pytest.mark.parametrize("window", WINDOWS)
+def test_an_idle_task_with_open_windows_still_holds_the_next_step_back(window):
+    app = App("a")
+    first = app.stream("in", key=str).window(window, grace="1h").count()
+    first.key_by(lambda _: "all").window(tumbling("1h")).count()
+    with app.test(partitions=2) as test:
+        test.send("in", "x", key="a", at="2013-01-01", partition=0)
+        test.send("in", "x", key="b", at="2013-12-31", partition=1)
+        stay_silent(test, 10, {0})
+        test.end()
+        assert test.metrics.late == 0
+
+
 def test_an_idle_mark_that_was_under_way_confirms_nothing():
     frontier = Frontier(range(2))
     frontier.update(1, Mark(5, idle=True))
