@@ -39,8 +39,14 @@ class Transaction(Generic[K, V]):
         partition: int | None = None,
     ) -> Delivery:
         """As `Producer.send`. There is no need to wait for the delivery: if it fails, so does the commit."""
-        self._state.check_open()
-        return await self._producer.send(
+        producer = self._producer
+        if producer._open_transaction is not self._state:
+            self._state.check_open()
+        elif headers is None and timestamp_ms is None and partition is None:
+            delivery = producer._append_fast(topic, value, key)  # Saves a second coroutine for each record.
+            if delivery is not None:
+                return delivery
+        return await producer.send(
             topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
         )
 
