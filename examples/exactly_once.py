@@ -2,8 +2,8 @@
 
     python examples/exactly_once.py localhost:7101 counter-1
 
-It reads JSON departures from the topic `flights`. For every batch it writes one subtotal for each carrier to
-`carrier-delays`, in one transaction with the batch's offsets. Start it under several names to share the work.
+It reads JSON departures from the topic `flights`. In every round it writes one subtotal for each carrier to
+`carrier-delays`, in one transaction with the input's offsets. Start it under several names to share the work.
 """
 
 from __future__ import annotations
@@ -20,21 +20,17 @@ from streamkeep import ConsumedBatch, Consumer, Producer, StreamkeepError
 from streamkeep.errors import TransactionAbortedError
 
 
-def subtotals(batch: ConsumedBatch) -> dict[str, dict[str, object]]:
-    """By carrier. Each names the records that it counts, so that a reader can audit the totals."""
-    delays: dict[str, dict[int, int]] = defaultdict(dict)
-    for record in batch.records():
-        if record.value is not None:
-            flight = json.loads(record.value)
-            delays[flight["carrier"]][record.offset] = flight["dep_delay"] or 0
+def subtotals(batches: list[ConsumedBatch]) -> dict[str, dict[str, object]]:
+    """By carrier. Each names the partitions and offsets that it counts, so that a reader can audit it."""
+    delays: dict[str, dict[tuple[int, int], int]] = defaultdict(dict)
+    for batch in batches:
+        for record in batch.records():
+            if record.value is not None:
+                flight = json.loads(record.value)
+                delays[flight["carrier"]][record.partition, record.offset] = flight["dep_delay"] or 0
     return {
-        carrier: {
-            "flights": len(by_offset),
-            "delay_minutes": sum(by_offset.values()),
-            "partition": batch.topic_partition.partition,
-            "offsets": list(by_offset),
-        }
-        for carrier, by_offset in delays.items()
+        carrier: {"flights": len(by_input), "delay_minutes": sum(by_input.values()), "inputs": list(by_input)}
+        for carrier, by_input in delays.items()
     }
 
 
@@ -44,15 +40,15 @@ async def count(bootstrap: str, name: str) -> None:
         Consumer(bootstrap, group="carrier-delays", instance_id=name) as consumer,
     ):
         await consumer.subscribe("flights")
-        async for batch in consumer.batches():
+        while batches := await consumer.next_batches():
             try:
                 async with producer.transaction(consumer) as transaction:
-                    for carrier, subtotal in subtotals(batch).items():
+                    for carrier, subtotal in subtotals(batches).items():
                         await transaction.send(
                             "carrier-delays", json.dumps(subtotal).encode(), key=carrier.encode()
                         )
             except TransactionAbortedError as error:
-                logging.warning("the batch is read again: %s", error)
+                logging.warning("these flights are read again: %s", error)
 
 
 def main() -> None:

@@ -56,3 +56,9 @@ def warn_of_seconds(what: str, time_ms: int, consequence: str) -> None:
         warnings.warn(
             f"{what} of ten digits is early in 1970, {consequence}: is it in seconds?", stacklevel=3
         )
+
+
+def check_max_records(max_records: int) -> None:
+    """ValueError unless it is a positive whole number."""
+    if not isinstance(max_records, int) or max_records < 1:
+        raise ValueError(f"max_records is a whole number of at least 1, not {max_records!r}")

@@ -30,7 +30,7 @@ class Effects:
 
     def add(self, record):
         subtotal = json.loads(record.value)
-        self.inputs.update((subtotal["partition"], offset) for offset in subtotal["offsets"])
+        self.inputs.update(map(tuple, subtotal["inputs"]))
         self.flights[record.key.decode()] += subtotal["flights"]
         self.delay_minutes[record.key.decode()] += subtotal["delay_minutes"]
 

@@ -31,6 +31,7 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import Isolation
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition
+from streamkeep.user_values import check_max_records
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -288,6 +289,17 @@ class Consumer(Handle, Generic[K, V]):
                     yield record
                     if self._on_loop.has_to_look_up():
                         break  # the next arrival puts the rest back
+
+    def next_batches(self, *, max_records: int = 10_000) -> list[ConsumedBatch[K, V]]:
+        """As `streamkeep.Consumer.next_batches`: a batch and all others that have arrived."""
+        check_max_records(max_records)
+        self._settle()
+        if not self._wait():
+            return []
+        self._was_left = True
+        self._call(self._on_loop.gather, max_records)
+        self._was_left = False
+        return self._on_loop.pick_all()
 
     # --- inside ---
 

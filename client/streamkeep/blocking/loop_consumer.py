@@ -33,7 +33,7 @@ class LoopConsumer(Consumer[Any, Any]):
     _turn_s = float("inf")
     """The loop has its turns while the thread reads."""
 
-    picked: ConsumedBatch[Any, Any] | None = None
+    picked: tuple[ConsumedBatch[Any, Any], ...] = ()
     """What the thread was given last, if it wants whole batches."""
 
     notice: Notice | None = None
@@ -80,6 +80,13 @@ class LoopConsumer(Consumer[Any, Any]):
                 self._put_back(batch)
                 return
             yield batch
+
+    async def gather(self, max_records: int) -> None:
+        """Make `arrived` all that needs no wait, up to so many records."""
+        if self.arrived:
+            first, self.arrived = self.arrived[0], self.arrived[1:]
+            self._put_back_arrived()
+            self.arrived = tuple(self._with_arrived(first, max_records))
 
     async def arrive_by(self, batches: AsyncGenerator[ConsumedBatch[Any, Any], None]) -> bool:
         """Until there is a batch of those; False if there are no more."""
@@ -158,9 +165,7 @@ class LoopConsumer(Consumer[Any, Any]):
         batch, left = self._batch, length_hint(self._records)
         if batch is not None and left < len(batch):
             return {batch.topic_partition: batch.offsets[len(batch) - left - 1]}
-        if self.picked is not None:
-            return {self.picked.topic_partition: self.picked.offsets[0]}
-        return {}
+        return {each.topic_partition: each.offsets[0] for each in reversed(self.picked)}
 
     def _done_position(self, topic_partition: TopicPartition) -> int:
         """The thread may have gone on by now, in what it was given."""
@@ -197,16 +202,23 @@ class LoopConsumer(Consumer[Any, Any]):
         failure, self.failure = self.failure, None
         if failure is not None:
             raise failure
-        self.picked = batch = self.arrived[0]
-        self.arrived = self.arrived[1:]
-        return batch
+        self.picked, self.arrived = self.arrived[:1], self.arrived[1:]
+        return self.picked[0]
+
+    def pick_all(self) -> list[ConsumedBatch[Any, Any]]:
+        """As `pick`, for all that has arrived."""
+        if self.failure is not None:
+            self.pick()
+        batches = list(self.arrived)
+        self.picked, self.arrived = self.arrived, ()
+        return batches
 
     def begin(self) -> None:
         """What has arrived is now at hand. Raises what cannot be read."""
         if not self.arrived:
             self.pick()
         else:
-            self.picked = None
+            self.picked = ()
             batch, rest = self.arrived[0], self.arrived[1:]
             records = iter(batch.records())
             # No call between these: Ctrl-C strikes before all of them or behind.

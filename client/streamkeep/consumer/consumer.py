@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import Any, Generic, Self, Unpack, overload
 
 from streamkeep.client import Client
+from streamkeep.consumer.bounded import BoundedConsumer
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.group_reading import GroupReading
@@ -23,12 +24,11 @@ from streamkeep.consumer.options import (
     Reset,
 )
 from streamkeep.consumer.records import ConsumedBatch, Record
-from streamkeep.consumer.transactional import TransactionalConsumer
 from streamkeep.offsets import Isolation
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep.topic_partition import AnyTopicPartition, TopicPartition, topic_partition_of
-from streamkeep.user_values import offset_of
-from streamkeep_common.errors import StreamkeepError
+from streamkeep.topic_partition import AnyTopicPartition, topic_partition_of
+from streamkeep.user_values import check_max_records, offset_of
+from streamkeep_common.errors import RecordDecodeError, StreamkeepError
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -49,7 +49,7 @@ _SHARED = (
 )
 
 
-class Consumer(TransactionalConsumer, Generic[K, V]):
+class Consumer(BoundedConsumer, Generic[K, V]):
     """Reads topics together with the other members of a group, or partitions that are assigned by hand.
 
     `bootstrap` names coordinators ("host:port", several with commas or as a list), or is a `Client` to share.
@@ -241,7 +241,42 @@ class Consumer(TransactionalConsumer, Generic[K, V]):
                     if group is not None and group.now_s() >= group.until_s and not await _may_go_on(group):
                         break  # `batches` puts the rest back
 
+    async def next_batches(self, *, max_records: int = 10_000) -> list[ConsumedBatch[K, V]]:
+        """Wait for a batch, and return it with all others that have arrived, up to `max_records` records;
+        none after `idle_timeout_ms`. Use it where each round has a fixed cost, such as a transaction: the
+        further the program is behind, the more it gets at once."""
+        check_max_records(max_records)
+        first = await self._next_batch()
+        return [] if first is None else self._with_arrived(first, max_records)
+
     # --- inside ---
+
+    def _with_arrived(self, first: ConsumedBatch[Any, Any], max_records: int) -> list[ConsumedBatch[K, V]]:
+        if len(first) > max_records:
+            first = self._up_to(first.offsets[max_records], first)
+        return [first, *self._take_arrived(max_records - len(first))]
+
+    def _take_arrived(self, room: int) -> Iterator[ConsumedBatch[K, V]]:
+        """Up to `room` records that need no wait. An error is left for the next read to raise."""
+        while room > 0:
+            try:
+                taken = self._running().take()
+                if taken is None:
+                    return
+                if len(taken) > room:
+                    taken = self._up_to(taken.offsets[room], taken)
+                batch = self._prepare(taken)
+            except StreamkeepError as error:
+                if isinstance(error, RecordDecodeError) and taken is not None:
+                    self._counts.records_undecodable -= 1
+                    self._put_back(taken.split(error.offset + 1)[0])
+                return
+            if batch is not None:
+                if not self._hand_out([batch]):
+                    self._put_back(batch)
+                    return
+                room -= len(batch)
+                yield batch
 
     async def _begin_reading(self) -> Fetcher:
         """When a group has given what it gives, if there is one."""
@@ -334,34 +369,6 @@ class Consumer(TransactionalConsumer, Generic[K, V]):
                 self._counts.records_undecodable += 1
                 raise failure
         return intercept(self._interceptors, decoded)
-
-    def _hold_reached(self, ends: Mapping[TopicPartition, int]) -> set[TopicPartition]:
-        """Hand out only what lies before these ends. Returns the partitions with something left there."""
-        fetcher = self._running()
-        for topic_partition, reader in fetcher.readers.items():
-            reader.held = topic_partition not in ends or reader.position >= ends[topic_partition]
-            fetcher.offer(reader)
-        if self._group is not None:  # which partitions those are is not the program's choice
-            ends = {each: end for each, end in ends.items() if each in fetcher.readers}
-        return {each for each in ends if not self._reader(each).held}
-
-    def _hold_if_reached(
-        self, topic_partition: TopicPartition, ends: Mapping[TopicPartition, int], left: set[TopicPartition]
-    ) -> None:
-        """As `_hold_reached` after reading of one: a look at all of them for each batch takes too long."""
-        reader = self._running().readers.get(topic_partition)
-        if reader is None or reader.position >= ends[topic_partition]:
-            left.discard(topic_partition)
-            if reader is not None:
-                reader.held = True
-
-    def _up_to(self, end: int, batch: ConsumedBatch) -> ConsumedBatch:
-        """The records before an end; the others are put back."""
-        if batch.next_offset <= end:
-            return batch
-        wanted, rest = batch.split(end)
-        self._put_back(rest)
-        return wanted
 
 
 async def _may_go_on(group: GroupReading) -> bool:

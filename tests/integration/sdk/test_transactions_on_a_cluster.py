@@ -92,15 +92,24 @@ def test_a_commit_holds_exactly_the_sends_of_other_threads_that_returned(cluster
     assert len(values(cluster, topic)) == len(taken)
 
 
-@pytest.mark.parametrize("in_batches", [False, True])
-def test_an_abort_takes_back_what_had_crossed_to_the_thread(cluster, topic, producer, in_batches):
+READS = {
+    "record": lambda consumer: [next(consumer).value],
+    "batch": lambda consumer: next(consumer.batches()).values,
+    "batches": lambda consumer: [
+        value for each in consumer.next_batches(max_records=5) for value in each.values
+    ],
+}
+
+
+@pytest.mark.parametrize("read", READS)
+def test_an_abort_takes_back_what_had_crossed_to_the_thread(cluster, topic, producer, read):
     source, written = cluster.topic(), [b"%d" % number for number in range(12)]
     write_plain(cluster, source, *(written[start : start + 2] for start in range(0, 12, 2)))
     with Consumer(cluster.bootstrap, group=topic) as consumer:
         consumer.subscribe(source)
-        for turn, item in enumerate(consumer.batches() if in_batches else consumer):
+        for turn in range(2 * len(written)):
             transaction = producer.begin_transaction()
-            transaction.send_many(topic, item.values if in_batches else [item.value])
+            transaction.send_many(topic, READS[read](consumer))
             transaction.commit_offsets(consumer)
             transaction.commit() if turn % 3 else transaction.abort()
             if consumer.position((source, 0)) == len(written):

@@ -6,16 +6,18 @@ from contextlib import suppress
 import pytest
 
 from streamkeep import CommittedOffset, errors
+from streamkeep.serializers import STRING
 from tests.sim.seed_run import until
 from tests.sim.transaction_cases.stage import play, staged, write_both
 
 
 async def copy(consumer, producer):
     """The loop of docs/transactions.md, until the consumer is idle."""
-    async for batch in consumer.batches():
+    while batches := await consumer.next_batches():
         with suppress(errors.TransactionAbortedError):
             async with producer.transaction(consumer) as transaction:
-                await transaction.send_many("out", batch.values)
+                for batch in batches:
+                    await transaction.send_many("out", batch.values)
 
 
 @staged()
@@ -177,3 +179,22 @@ async def test_a_rebalance_waits_for_claimed_offsets_and_no_longer(stage):
         assert second.assignment() == []
     await until(second.assignment, 1, "the second member has its partition")
     assert second.position(*second.assignment()) == 1
+
+
+@staged()
+async def test_a_backlog_of_small_batches_comes_in_few_rounds_that_stop_at_an_unreadable_record(stage):
+    producer, rounds = await stage.producer(""), []
+    for values in [[b"a", b"b", b"c"]] * 6 + [[b"\xff", b"d"]]:
+        await (await producer.send_many("in", values, partition=0))
+    consumer = await stage.member(value_serializer=STRING, idle_timeout_ms=500)
+    await stage.sleep(1)
+    for max_records in (2, 9, 9, 9, 9, 9):
+        try:
+            batches = await consumer.next_batches(max_records=max_records)
+            rounds.append("".join(value for batch in batches for value in batch.values))
+        except errors.RecordDecodeError as error:
+            rounds.append(error.offset)
+    assert rounds == ["ab", "cabcabcab", "cabcabc", 18, "d", ""]
+    assert consumer.metrics().records_undecodable == 1
+    with pytest.raises(ValueError, match="max_records"):
+        await consumer.next_batches(max_records=0)
