@@ -108,3 +108,15 @@ def test_names_with_offsets_that_no_log_has_are_strangers() -> None:
         disk.write_file(PATH / f"{'9' * 20}{suffix}", b"what?")
     log = open_log(disk, checkpoint=CHECKPOINT, clean=True)
     assert (log.log_end_offset, log.defects) == (RECORDS, [])
+
+
+@pytest.mark.parametrize("clean", [True, False])
+async def test_a_slice_before_a_missing_segment_ends_where_its_frames_end(*, clean: bool) -> None:
+    """Otherwise a reader would go on behind the gap."""
+    disk = make_disk()
+    for name in WHOLE.keys() - {f"{20:020}.log", "" if clean else "leader-epochs"}:
+        disk.write_file(PATH / name, WHOLE[name])
+    log = open_log(disk, checkpoint=CHECKPOINT, clean=clean, commit=False)
+    assert (await log.read(1, max_bytes=1 << 20, end_offset=RECORDS)).next_offset == 20
+    with pytest.raises(CorruptLogError):
+        await log.read(20, max_bytes=1 << 20, end_offset=RECORDS)

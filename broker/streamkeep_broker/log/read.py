@@ -134,13 +134,14 @@ class LogReader:
         if segment.index is not None:
             return segment.index
         try:
-            index, _ = await self._worker.run(
+            index, end = await self._worker.run(
                 partial(load_index, self._disk, segment, interval_bytes=interval_bytes)
             )
         except BadFrameError as bad:
             raise corrupt(segment, bad.position, bad.reason) from bad
         segment.largest = index.largest
-        self._keep_warm(segment, index)
+        if end.next_offset == segment.next_offset:  # or reads would trust an end that its frames do not reach
+            self._keep_warm(segment, index)
         return index
 
     async def _index_for(
@@ -225,7 +226,8 @@ def _bound_of(segment: Segment, position: int, max_bytes: int, end_offset: int) 
         if defect.position > position:
             limit = min(limit, defect.position)
     # Where an old segment ends is found by walking its frames: the file may have been cut short.
-    if segment.index is not None and limit >= segment.size and segment.next_offset <= end_offset:
+    is_whole = segment.index is not None and not segment.defects
+    if is_whole and limit >= segment.size and segment.next_offset <= end_offset:
         return _Bound(segment.size, end_offset, segment.next_offset)
     return _Bound(min(limit, segment.size), end_offset, None)
 
