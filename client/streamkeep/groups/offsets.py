@@ -44,7 +44,8 @@ def committed_offsets_of(
     """What a user passed as places. ValueError for what is no offset."""
     given = {}
     for each, offset in offsets.items():
-        committed = offset if isinstance(offset, CommittedOffset) else CommittedOffset(offset_of(offset))
+        committed = offset if isinstance(offset, CommittedOffset) else CommittedOffset(offset)
+        committed = committed._replace(offset=offset_of(committed.offset))
         if committed.offset < 0:
             raise ValueError(f"an offset is never negative, but {committed.offset} is")
         given[topic_partition_of(each)] = committed

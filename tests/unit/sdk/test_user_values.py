@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from streamkeep import Admin, AtTime, Consumer, Producer, blocking
+from streamkeep import Admin, AtTime, CommittedOffset, Consumer, Producer, blocking
+from streamkeep.groups.offsets import committed_offsets_of
 from streamkeep.serializers import INT, JSON, STR
 from streamkeep.testing import Cluster
 from tests.unit.sdk.blocking_world import cluster, stored
@@ -145,3 +146,11 @@ def test_a_warning_of_many_times_in_seconds_is_shown_once() -> None:
         warnings.simplefilter("default")
         in_world(story)
     assert len(shown) == 1
+
+
+def test_an_offset_with_metadata_is_taken_or_refused_as_a_bare_one() -> None:
+    assert committed_offsets_of({("t", 0): CommittedOffset(Number(6), "m")}) == {
+        ("t", 0): CommittedOffset(6, "m")
+    }
+    with pytest.raises(ValueError, match="offset"):
+        committed_offsets_of({("t", 0): CommittedOffset(6.5)})
