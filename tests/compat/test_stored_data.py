@@ -137,9 +137,12 @@ async def test_producers_and_topics_go_on(opened: Opened) -> None:
             (result,) = await clients.Producer(channel).produce(item)
             assert (result.error.code, result.base_offset) == expected
     await opened.admin.create_topic("deleted", partitions=1)
+    then_ms = producer.last_append_time_ms  # the brokers' clocks are set back, and refuse today's time
     async with Producer(opened.cluster.bootstrap) as writer:
-        assert (await (await writer.send("deleted", b"new"))).offset == 0
-        delivery = await writer.send(partition["topic"], b"new", partition=partition["partition"])
+        assert (await (await writer.send("deleted", b"new", timestamp_ms=then_ms))).offset == 0
+        delivery = await writer.send(
+            partition["topic"], b"new", timestamp_ms=then_ms, partition=partition["partition"]
+        )
         assert (await delivery).offset == partition["end"] + 1
 
 
