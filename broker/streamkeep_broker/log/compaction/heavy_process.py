@@ -20,7 +20,8 @@ from streamkeep_broker.log.compaction.heavy_work import Fields, WorkEndedError
 from streamkeep_common.limits import MIB
 
 MODULE = "streamkeep_broker.log.compaction.child"
-NICENESS = 19
+NICENESS = 10
+"""Added to the broker's. Where all processors are busy this leaves it a tenth of one; 19 would starve it."""
 MAX_LINE_BYTES = 64 * MIB
 
 
@@ -66,7 +67,8 @@ class HeavyProcess:
         )
         self._processes.add(process)
         with suppress(ProcessLookupError):  # its first answer will tell that it has died
-            os.setpriority(os.PRIO_PROCESS, process.pid, NICENESS)  # from here, so that its imports count too
+            # Set from here, so that it holds for its imports too.
+            os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + NICENESS)
         return process
 
     async def _ask(self, process: Process, line: bytes) -> Mapping[str, Any]:

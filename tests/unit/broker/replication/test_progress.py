@@ -65,3 +65,10 @@ def test_durability_says_which_end_counts() -> None:
     follower.acknowledge(9, 7)
     assert follower.acknowledged_end("fsync") == 7
     assert follower.acknowledged_end("os") == 9
+
+
+def test_one_that_was_copied_anew_for_dropped_tombstones_may_go_on_with_that_copy() -> None:
+    follower = progress(5, leader_end=50)
+    follower.lacks_tombstones = True
+    follower.begin(0, 0, leader_end=50, now_s=1.0)
+    assert not follower.lacks_tombstones
