@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from streamkeep import CommittedOffset, errors
-from streamkeep.serializers import STRING
+from streamkeep.serializers import STR
 from tests.sim.seed_run import until
 from tests.sim.transaction_cases.stage import play, staged, write_both
 
@@ -186,7 +186,7 @@ async def test_a_backlog_of_small_batches_comes_in_few_rounds_that_stop_at_an_un
     producer, rounds = await stage.producer(""), []
     for values in [[b"a", b"b", b"c"]] * 6 + [[b"\xff", b"d"]]:
         await (await producer.send_many("in", values, partition=0))
-    consumer = await stage.member(value_serializer=STRING, idle_timeout_ms=500)
+    consumer = await stage.member(value_serializer=STR, idle_timeout_ms=500)
     await stage.sleep(1)
     for max_records in (2, 9, 9, 9, 9, 9):
         try:
