@@ -97,14 +97,12 @@ class Partitions:
         self._partitions: dict[Key, Partition] = {}
         self._failed: dict[Key, StreamkeepError] = {}
         self.on_leadership: list[Callable[[Partition], None]] = []
-        """Called with each partition when this broker has begun to lead it, or a new leader epoch of it, or
-        leads it no more."""
+        """Called when this broker begins or ceases to lead a partition, and at each new leader epoch."""
         self._new_directories: set[Key] = set()
         """Of those that failed the ones that were to begin in another place: see `ReplicaLogs.open`."""
         self._more_is_due = False
         self._withheld: dict[Key, None] = {}
-        """What the image has this broker lead, and what must not lead yet: see
-        `ReplicaTrouble.must_not_lead`."""
+        """Replicas that are elected and must not lead yet: see `ReplicaTrouble.must_not_lead`."""
         self._unmade: dict[Key, tuple[PartitionImage, bool]] = {}
         """Replicas whose logs are still to be made, each as it stood in the image that first had it there,
         and whether that had given it another place: see `ReplicaLogs.open`."""

@@ -102,19 +102,13 @@ class QuorumShell:
         self._machine: StateMachine | None = None
         self.driver = self._make_driver(log, hard_state)
         self._peer_reports = PeerReports(local)
-        self._transport = Transport(
-            dependencies.network,
-            dependencies.clock,
-            dependencies.rng,
-            local,
-            silence_s=times.silence_s,
-            peers=self,
-        )
+        network, clock, rng = dependencies.network, dependencies.clock, dependencies.rng
+        self._transport = Transport(network, clock, rng, local, silence_s=times.silence_s, peers=self)
         self._own_membership = OwnMembership(self.driver, local, self._transport.silent_s, times.silence_s)
         self._formatter = self._make_formatter()
-        self._bootstrap = Bootstrap(dependencies.network, dependencies.clock, local, self._formatter)
+        self._bootstrap = Bootstrap(network, clock, local, self._formatter)
         self._sender = SnapshotSender(
-            dependencies.network,
+            network,
             hello_to=self._transport.hello_to,
             image=dependencies.image,
             report=self._snapshot_sent,

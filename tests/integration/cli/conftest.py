@@ -31,9 +31,12 @@ class SharedCluster:
         self._program("dev", "stop", "--data-dir", str(self._home / "cluster"))
 
 
+SHARED = pytest.StashKey[SharedCluster]()
+
+
 @pytest.fixture(scope="session")
-def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SharedCluster]:
-    cluster = SharedCluster(tmp_path_factory.mktemp("streamctl"))
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory, pytestconfig) -> Iterator[SharedCluster]:
+    cluster = pytestconfig.stash[SHARED] = SharedCluster(tmp_path_factory.mktemp("streamctl"))
     yield cluster
     cluster.end()
 
@@ -47,8 +50,8 @@ def streamctl(shared_cluster: SharedCluster) -> Streamctl:
 @pytest.hookimpl(trylast=True)  # when the test's own fixtures are done with it
 def pytest_runtest_teardown(item: pytest.Function, nextitem: pytest.Item | None) -> None:
     """Idle, the cluster takes a seventh of a core from the rest of the suite."""
-    if "shared_cluster" in item.funcargs and (nextitem is None or nextitem.path.parent != item.path.parent):
-        item.funcargs["shared_cluster"].end()
+    if SHARED in item.config.stash and (nextitem is None or nextitem.path.parent != item.path.parent):
+        item.config.stash[SHARED].end()
 
 
 @pytest.fixture
