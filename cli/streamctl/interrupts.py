@@ -21,7 +21,7 @@ def run(work: Coroutine[Any, Any, T], *, for_reader: bool = False) -> T:
     `for_reader`: the work is pointless without a reader of stdout, so BrokenPipeError is raised as soon as a
     pipe there has none, even while nothing is written.
     """
-    before = {number: signal.signal(number, _interruption.hear) for number in _heeded()}
+    before = {number: signal.signal(number, _interruption.hear) for number in heeded_signals()}
     try:
         return asyncio.run(_interruption.around(work, for_reader=for_reader))
     except asyncio.CancelledError:
@@ -46,7 +46,7 @@ def raising_on_signals() -> Iterator[None]:
         _interruption.raises = False
 
 
-def _heeded() -> list[signal.Signals]:
+def heeded_signals() -> list[signal.Signals]:
     """A hangup that is ignored when the program starts is to be: so nohup wants it."""
     ignores_hangup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
     return [number for number in SIGNALS if number != signal.SIGHUP or not ignores_hangup]

@@ -13,6 +13,7 @@ from typing import Literal
 
 import click
 
+from streamctl.interrupts import heeded_signals
 from streamctl.output import is_colourful, note, terminal_width
 from streamctl.sdk_log import heard
 from streamkeep.streams import App, Metrics, ProcessingError
@@ -42,7 +43,7 @@ class Job:
 
 @contextmanager
 def stopping_on_signals(stop: Callable[[], None]) -> Iterator[list[int]]:
-    """The first Ctrl-C or SIGTERM calls `stop`, and the second interrupts. Gives the signals so far."""
+    """The first Ctrl-C or similar signal calls `stop`, and the second interrupts. Gives the signals."""
     received: list[int] = []
 
     def on_signal(number: int, _frame: object) -> None:
@@ -52,7 +53,7 @@ def stopping_on_signals(stop: Callable[[], None]) -> Iterator[list[int]]:
         stop()
 
     with ExitStack() as handlers:
-        for number in (signal.SIGINT, signal.SIGTERM):
+        for number in heeded_signals():
             handlers.callback(signal.signal, number, signal.signal(number, on_signal))
         yield received
 

@@ -49,7 +49,7 @@ def run(invocation: Invocation, /, *, target: str, processes: int, until: Litera
 
     The module is looked for in the current directory first. All processes of an application share its tasks,
     on whichever machines they run. With --processes, one that is killed is replaced, and an error in one
-    stops all. The exit code is 130 if a run with --until is interrupted.
+    stops all. The exit code is 130 after a signal.
     """
     app = load_app(target)
     from streamctl.apps.pool import Pool
@@ -72,7 +72,7 @@ def run(invocation: Invocation, /, *, target: str, processes: int, until: Litera
         emit(invocation, totals)
     else:
         note(f"{app.name}: {', '.join(f'{count:,} {name}' for name, count in totals.items())}.")
-    if signals and until:
+    if signals:
         raise KeyboardInterrupt
 
 

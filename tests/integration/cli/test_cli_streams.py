@@ -37,7 +37,7 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
         finally:
             run.send_signal(signal.SIGINT)
         totals = json.loads(run.communicate(timeout=TIMEOUT_S)[0])
-    assert (run.returncode, totals["read"], list(faults(totals, SHAPES["streams run"]))) == (0, 2, [])
+    assert (run.returncode, totals["read"], list(faults(totals, SHAPES["streams run"]))) == (130, 2, [])
     assert [each["lag"] for each in data("lag")["partitions"] if each["topic"] == "seen-in"] == [0]
     assert "seen-in (1 partition)" in data("show")["topology"]
     assert "it has seen-in.count" in streamctl("streams", "reset", "seen", "--step", "x", expect=3).err
