@@ -95,19 +95,27 @@ class TransactionLedger:
 
     def settle(self):
         """No transaction is open, all orders are processed, and the readers have reached the ends."""
-        effective = [value for each in self.attempts if each.took_effect for value in each.values]
-        for reader, partitions in self._read.items():
-            got = [value for values in partitions.values() for value in values]
-            lost = sorted(set(self._of(effective, ORDERS, INVOICES)) - set(got))
-            require(not lost, NO_LOST_WRITE, f"{reader} never got {lost[:5]}")
-            for partition, values in partitions.items():
-                places = [self._writes[value].place for value in values]
-                require(places == sorted(set(places)), SAME_LOG, f"{reader} went back in {partition}")
-            found, expected = self._balances(got), self._balances(effective)
-            require(found == expected, LAST_VALUE, f"{reader} has {found}, not {expected}")
+        for reader in self._read:
+            self.check_reader(reader)
+        effective = self._effective()
         invoiced = Counter(self._writes[value].key for value in self._of(effective, INVOICES))
         for order in self._of(effective, ORDERS):
             require(invoiced[order] == 1, EXACTLY_ONCE, f"order {order} has {invoiced[order]} invoices")
+
+    def check_reader(self, reader):
+        """It has reached the ends, so it must have all of each transaction that took effect."""
+        effective, partitions = self._effective(), self._read[reader]
+        got = [value for values in partitions.values() for value in values]
+        lost = sorted(set(self._of(effective, ORDERS, INVOICES)) - set(got))
+        require(not lost, NO_LOST_WRITE, f"{reader} never got {lost[:5]}")
+        for partition, values in partitions.items():
+            places = [self._writes[value].place for value in values]
+            require(places == sorted(set(places)), SAME_LOG, f"{reader} went back in {partition}")
+        found, expected = self._balances(got), self._balances(effective)
+        require(found == expected, LAST_VALUE, f"{reader} has {found}, not {expected}")
+
+    def _effective(self):
+        return [value for each in self.attempts if each.took_effect for value in each.values]
 
     def _of(self, values, *topics):
         return [value for value in values if self._writes[value].topic in topics]

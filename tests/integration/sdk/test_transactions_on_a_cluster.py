@@ -171,3 +171,25 @@ def test_questions_to_a_cluster_without_transactions_create_nothing():
             assert (result.exit_code, "nobody" in result.stderr) == (ExitCode.NOT_FOUND, True)
         assert streamctl(fresh, "transaction abort").exit_code == ExitCode.USAGE
         assert admin.list_topics() == []
+
+
+def test_commands_that_read_know_aborted_and_open_transactions(cluster, topic, producer):
+    for value, end in ((b"aborted", "abort"), (b"committed", "commit"), (b"open", None)):
+        transaction = producer.begin_transaction()
+        transaction.send(topic, value).result()
+        if end:
+            getattr(transaction, end)()
+
+    def consume(*options):
+        return streamctl(cluster, "consume", topic, "-e", *options).stdout_bytes.split()
+
+    assert consume("-g", topic) == [b"committed"]
+    assert consume("--isolation", "read_uncommitted") == [b"aborted", b"committed", b"open"]
+    (counted,) = data(cluster, "records count", topic)
+    assert (counted["to_offset"], counted["records"]) == (4, 1)
+    (partition,) = data(cluster, "topic describe", topic)["partitions"]
+    assert (partition["last_stable_offset"], partition["high_watermark"]) == (4, 5)
+    assert partition["held_by_producer"] == data(cluster, "transaction describe", topic)["producer_id"]
+    assert "HELD BY PRODUCER" in streamctl(cluster, "topic describe", topic).stdout
+    transaction.abort()
+    assert "HELD BY PRODUCER" not in streamctl(cluster, "topic describe", topic).stdout

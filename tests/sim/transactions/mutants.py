@@ -1,5 +1,6 @@
 """Transactions broken on purpose."""
 
+from functools import wraps
 from unittest.mock import patch
 
 from streamkeep_broker.groups import pending_offsets
@@ -10,11 +11,26 @@ from streamkeep_broker.log.readable_log import ReadableLog
 from streamkeep_broker.transactions.hosted import HostedTransactions
 from streamkeep_common.records.frame import ABORT
 from tests.sim.mutant import Mutant, look_with
+from tests.sim.transaction_cases.stage import play
+from tests.sim.transactions import races
 from tests.sim.transactions.story import run_seed
+from tests.sim.violation import InvariantError
 
 
 def in_the_simulated_transactions(seed):
     return look_with(run_seed, seed)
+
+
+def staged(race):
+    @wraps(race)
+    def look(_seed):
+        try:
+            play(race, brokers=races.BROKERS)
+        except InvariantError as broken:
+            return str(broken)
+        return ""
+
+    return look
 
 
 def markers_without_epoch_check():
@@ -57,17 +73,35 @@ def markers_before_prepare_is_durable():
     return patch.object(HostedTransactions, "_wait_until_durable", at_once)
 
 
-MUTANTS = tuple(
-    Mutant(name, mistake, break_it, in_the_simulated_transactions)
-    for name, mistake, break_it in (
-        ("marker-of-any-epoch", "a repeated marker ends the next transaction", markers_without_epoch_check),
-        ("offsets-before-marker", "offsets count before their commit marker", offsets_before_the_marker),
-        ("dedup-after-abort", "new batches pass for duplicates of aborted ones", sequences_outlive_an_abort),
-        ("no-last-stable-offset", "open transactions are read", read_past_the_last_stable_offset),
-        (
-            "markers-before-prepare",
-            "markers leave before the outcome is durable",
-            markers_before_prepare_is_durable,
-        ),
-    )
+MUTANTS = (
+    Mutant(
+        "marker-of-any-epoch",
+        "a repeated marker ends the next transaction",
+        markers_without_epoch_check,
+        staged(races.marker_arrives_again),
+    ),
+    Mutant(
+        "offsets-before-marker",
+        "offsets count before their commit marker",
+        offsets_before_the_marker,
+        in_the_simulated_transactions,
+    ),
+    Mutant(
+        "dedup-after-abort",
+        "new batches pass for duplicates of aborted ones",
+        sequences_outlive_an_abort,
+        in_the_simulated_transactions,
+    ),
+    Mutant(
+        "no-last-stable-offset",
+        "open transactions are read",
+        read_past_the_last_stable_offset,
+        in_the_simulated_transactions,
+    ),
+    Mutant(
+        "markers-before-prepare",
+        "markers leave before the outcome is durable",
+        markers_before_prepare_is_durable,
+        staged(races.host_dies_with_its_decision),
+    ),
 )

@@ -5,7 +5,6 @@ from unittest.mock import patch
 
 from streamkeep_common import topics
 from streamkeep_coordinator.metadata import internal_topics
-from tests.sim import seed_run
 from tests.sim.groups import report as groups_report
 from tests.sim.groups import story as groups
 from tests.sim.groups import world as groups_world
@@ -22,9 +21,8 @@ SMALLER = (
     (internal_topics, "TRANSACTIONS_PARTITIONS", 2),
     (replication_world, "WRITERS", 1),
     (groups_world, "MEMBERS", 2),
-    (seed_run, "FAULTY_S", 40.0),
 )
-"""So that a seed takes about as long as one of the other worlds."""
+"""Fewer idle partitions and plain clients leave the time of a seed to transactions."""
 
 REQUIRED = (
     *groups_report.REQUIRED,

@@ -60,7 +60,7 @@ class TransactionsWorld(GroupsWorld):
 
     def __init__(self, simulation, watch):
         super().__init__(simulation, watch, TOPICS)
-        self.workload = Workload(simulation.note, pause_s=3.0)
+        self.workload = Workload(simulation.note, pause_s=5.0)
         self.members += [ProgramHost(self, name, work) for name, work in PROGRAMS.items()]
         self.requests = deque(maxlen=24)
         """The latest requests about transactions, for a network that delivers them again."""

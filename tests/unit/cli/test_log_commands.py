@@ -8,7 +8,9 @@ from click.testing import CliRunner
 
 from streamctl.failures import ExitCode
 from streamctl.main import cli
+from streamctl.records.batch_text import batch_fields, batch_line, record_fields
 from streamkeep_common.records import Codec, stamp
+from streamkeep_common.records.markers import marker_batch
 from tests.record_batches import encode_batch
 
 BATCHES = 3
@@ -106,3 +108,10 @@ def test_a_file_that_is_no_segment_is_a_usage_error(command: str, tmp_path: Path
     path.write_text("hello")
     result = CliRunner().invoke(cli, ["log", command, str(path)])
     assert result.exit_code == ExitCode.USAGE and "is not a segment" in result.stderr
+
+
+@pytest.mark.parametrize("kind", ["commit", "abort"])
+def test_a_marker_is_shown_with_its_kind(kind):
+    marker = marker_batch(7, 1, commit=kind == "commit", now_ms=0)
+    assert f"{kind} marker" in batch_line(0, marker)
+    assert (batch_fields(0, marker)["marker"], list(record_fields(marker))) == (kind, [])

@@ -9,7 +9,6 @@ import pytest
 from streamkeep_common.records import CONTROL, TRANSACTIONAL
 from tests.sim.clock import EPOCH_MS
 from tests.sim.simulation import run_simulation
-from tests.sim.test_compaction_crashes import begin_life
 from tests.unit.broker.compaction.table import NEVER, make_table, read_batches
 from tests.unit.broker.log.transactional import History, read_committed
 from tests.unit.broker.log_manager.host import Host, until_flushed
@@ -55,11 +54,10 @@ def test_the_last_committed_values_survive_passes_crashes_and_lost_side_files(se
             await check(table.log, history)
             assert await table.manager.hash_last_values(table.log, 0, stable) == before
             await table.manager.checkpoint()
-            host.die(power_cut=True)
             for name in host.disk.list_directory(table.log.path):
                 if name.endswith((".snapshot", "leader-epochs")) and rng.random() < 0.4:
                     host.disk.remove_file(table.log.path / name)
-            await begin_life(host, table)
+            await table.restart(host)
             await check(table.log, history)
         assert table.log.compacted.dropped_end
 
