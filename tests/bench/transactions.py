@@ -30,7 +30,6 @@ def compare(kafka, ours, *, nodes, rounds, share):
         Driver(ours.python, "transact_streamkeep.py", ours.bootstrap, replicas=nodes),
         Driver(kafka.python, "transact_kafka.py", kafka.bootstrap, replicas=nodes),
     ]
-    grown_mib = asyncio.run(open_transactions_mib(ours))
     figures = [Figures(), Figures()]
     transactions = max(1, round(RECORDS * share / PER_TRANSACTION))
     for number in range(rounds + 1):
@@ -43,6 +42,9 @@ def compare(kafka, ours, *, nodes, rounds, share):
     for driver in drivers:
         driver.close()
     report(*figures)
+    ours.stop()
+    ours.start()  # memory that earlier work has freed would hide the growth
+    grown_mib = asyncio.run(open_transactions_mib(ours))
     print(f"{PRODUCERS:,} open transactions: all brokers together grew by {grown_mib:.1f} MiB")
     if nodes > 1:
         print(
@@ -70,7 +72,10 @@ async def open_transactions_mib(ours):
     """Each producer has its own produce stream and an open transaction in the same partition."""
     async with Client(ours.bootstrap) as client, Admin(client) as admin:
         await admin.create_topic("tx-open", partitions=1)
-        producers = [Producer(client, transactional_id=f"open-{number}") for number in range(PRODUCERS + 1)]
+        producers = [
+            Producer(client, transactional_id=f"open-{number}", transaction_timeout_ms=600_000)
+            for number in range(PRODUCERS + 1)
+        ]
 
         async def begin(producer):
             await producer.start()
