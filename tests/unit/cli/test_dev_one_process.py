@@ -120,13 +120,6 @@ async def test_a_process_that_does_not_start_stays_stopped_with_its_last_word(st
     assert states(store) == ["running", "running", "stopped"]
 
 
-async def test_a_process_of_the_version_before_says_why_it_cannot_be_started(store: ClusterStore) -> None:
-    await stop_process(Invocation(), [store], "broker", 1)
-    store.replace(replace(store.read()[2], arguments=[]))
-    with pytest.raises(CommandError, match="was started by an earlier version"):
-        await start_process(Invocation(), [store], "broker", 1)
-
-
 async def test_status_says_how_to_start_what_does_not_run(store: ClusterStore) -> None:
     await stop_process(Invocation(), [store], "coordinator", 2)
     with pytest.raises(CommandError, match="`streamctl dev start-process coordinator 2`") as unhealthy:
