@@ -142,6 +142,6 @@ interop: setup
 	@$(BIN)/python -m tests.interop $(WRITERS)
 
 # The manifests on a real Kubernetes, with clients that write and read meanwhile. It makes one of its own (root, Debian 12,
-# cgroup v1, micromamba), or takes that of KUBECONFIG. TRIALS=all tries everything, STRICT=1 judges its stalls by the limits.
+# cgroup v1, micromamba), or takes that of KUBECONFIG. TRIALS=all tries everything (or name some: kill,node), STRICT=1 judges its stalls by the limits.
 kubernetes: setup
 	@$(BIN)/python -m tests.kubernetes

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 
 from tests.kubernetes import changes, orderly, used
 from tests.kubernetes.client import Client, Step
@@ -21,13 +22,30 @@ from tests.kubernetes.image import Builder
 from tests.kubernetes.misuse import misuse
 from tests.kubernetes.orderly import TAG
 
-IS_SHORT = os.environ.get("TRIALS") != "all"
+ASKED = os.environ.get("TRIALS", "")
+UNDER_LOAD = {
+    "versions": changes.change_version,
+    "outside": orderly.open_outside,
+    "drain": partial(orderly.drain, nodes=None if ASKED else 1),
+    "kill": orderly.kill_leader,
+    "delete": orderly.delete_all,
+    "restart": orderly.restart_everything,
+    "scale": changes.grow_and_shrink,
+    "volumes": changes.lose_volumes,
+    "node": changes.lose_node,
+}
+AFTERWARDS = {"misuse": misuse, "quorum": changes.grow_the_quorum}
+NAMES = [*UNDER_LOAD, *AFTERWARDS]
+CHOSEN = set(NAMES if ASKED == "all" else (ASKED or "outside,drain,kill,delete").split(","))
 SLOW_MACHINE = 4
 """So many times the limit may a stall take where others work beside."""
 ALLOWED = 1 if os.environ.get("STRICT") else SLOW_MACHINE
 
 
 def main() -> int:
+    if not CHOSEN.issubset(NAMES):
+        say(f"TRIALS is `all`, or some of these with commas: {', '.join(NAMES)}")
+        return 2
     with _cluster() as cluster:
         if cluster is None:
             return 2
@@ -69,7 +87,7 @@ def _cluster() -> Iterator[Cluster | None]:
             archive = pool.submit(builder.build, TAG)
             pool.submit(kubernetes.up).result()
             kubernetes.load(archive.result())
-        if not IS_SHORT:
+        if "versions" in CHOSEN:
             kubernetes.load(builder.build_with_lower_level(TAG, changes.LOWER_TAG))
         whole, own = builder.size_mib(TAG)
         say(f"  the image takes {whole} MiB, {own} of them beside its base")
@@ -81,30 +99,24 @@ def _cluster() -> Iterator[Cluster | None]:
 def _run(cluster: Cluster) -> int:
     client = Client(cluster)
     say("the production overlay")
-    has_versions = not IS_SHORT and isinstance(cluster.kubernetes, OwnKubernetes)
-    took_s = orderly.cold_start(cluster, changes.LOWER_TAG if has_versions else TAG)
+    if not isinstance(cluster.kubernetes, OwnKubernetes):
+        CHOSEN.discard("versions")  # its nodes lack the second image
+    took_s = orderly.cold_start(cluster, changes.LOWER_TAG if "versions" in CHOSEN else TAG)
     assert took_s <= orderly.COLD_START_S * ALLOWED, "the start took too long"
     client.start()
-    if has_versions:
-        changes.change_version(cluster, client)
-    orderly.open_outside(cluster, client)
-    orderly.drain(cluster, client, nodes=1 if IS_SHORT else cluster.kubernetes.nodes)
-    orderly.kill_leader(cluster, client)
-    orderly.delete_all(cluster, client)
-    if not IS_SHORT:
-        orderly.restart_everything(cluster, client)
-        changes.grow_and_shrink(cluster, client)
-        changes.lose_volumes(cluster, client)
-        changes.lose_node(cluster, client)
+    for name, trial in UNDER_LOAD.items():
+        if name in CHOSEN:
+            trial(cluster, client)
     used.tell(cluster)
+    code = _judge(client)
+    for name, trial in AFTERWARDS.items():
+        if name in CHOSEN:
+            trial(cluster)
+    return code
+
+
+def _judge(client: Client) -> int:
     summary = client.finish()
-    if not IS_SHORT:
-        misuse(cluster)
-        changes.grow_the_quorum(cluster)
-    return _judge(client, summary)
-
-
-def _judge(client: Client, summary: dict[str, int]) -> int:
     say(f"{summary['acked']:,} records acknowledged, {summary['failed']} failed, {summary['lost']} lost")
     if summary["detours"]:
         say("WRONG: the client could not reach the port for records of some broker")

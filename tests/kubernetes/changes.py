@@ -82,16 +82,17 @@ def lose_volumes(cluster: Cluster, client: Client) -> None:
 
 
 def lose_node(cluster: Cluster, client: Client) -> None:
-    """Its cable is pulled; then the operator says that it is gone, and its pods start elsewhere."""
+    """It loses power; then the operator says that it is gone, and its pods start elsewhere."""
     if not isinstance(cluster.kubernetes, OwnKubernetes):
         return
-    node = cluster.get("pod", "broker-1")["spec"]["nodeName"]
-    if node == cluster.get("pod", "load", namespace="default")["spec"]["nodeName"]:
-        node = cluster.get("pod", "broker-2")["spec"]["nodeName"]
+    spared = cluster.get("pod", "load", namespace="default")["spec"]["nodeName"]
+    nodes = [cluster.get("pod", f"broker-{number}")["spec"]["nodeName"] for number in (1, 2, 3)]
+    node = next(each for each in nodes if each != spared)
     with client.step(f"node {node} is lost", FORCED_S):
-        subprocess.run(cluster.kubernetes.command("ip", "link", "set", node, "down"), check=True)
+        cluster.kubernetes.power(node, "off")
         cluster.kubectl("wait", "--for", "condition=Ready=Unknown", f"node/{node}", "--timeout=120s")
         cluster.kubectl("taint", "node", node, "node.kubernetes.io/out-of-service=lost:NoExecute")
         cluster.roll_out()
-    subprocess.run(cluster.kubernetes.command("ip", "link", "set", node, "up"), check=True)
+    cluster.kubernetes.power(node, "on")
     cluster.kubectl("taint", "node", node, "node.kubernetes.io/out-of-service-")
+    cluster.kubectl("wait", "--for", "condition=Ready", f"node/{node}", "--timeout=120s")

@@ -62,6 +62,10 @@ class OwnKubernetes:
     def down(self) -> None:
         subprocess.run([SCRIPTS / "down.sh"], check=True)
 
+    def power(self, node: str, state: str) -> None:
+        """Switch a node "off" or "on"."""
+        subprocess.run([SCRIPTS / "power.sh", node, state], check=True)
+
     def load(self, archive: Path) -> None:
         """Give an image to every node."""
         subprocess.run([SCRIPTS / "load.sh", archive], check=True)

@@ -106,7 +106,7 @@ def _outside(
     return done
 
 
-def drain(cluster: Cluster, client: Client, *, nodes: int) -> None:
+def drain(cluster: Cluster, client: Client, *, nodes: int | None = None) -> None:
     """One node after the other, of which each has some of our pods."""
     for node in [each["metadata"]["name"] for each in cluster.get("nodes")["items"]][:nodes]:
         with client.step(f"drain of node {node}", ORDERLY_S):
