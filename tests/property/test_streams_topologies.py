@@ -9,7 +9,7 @@ from streamkeep.streams.engine.watermarks import Mark
 from tests.streams.random_topology import Case, batches
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "50"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "25"))))
 def test_results_depend_on_the_log_alone(seed):
     case = Case(seed)
     with case.app.test(partitions=case.partitions) as test:

@@ -10,8 +10,8 @@ from typing import Any, get_origin
 
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.engine.columns import Columns, picker
-from streamkeep.streams.windows import WindowSpec
 from streamkeep.streams.errors import ProcessingError
+from streamkeep.streams.windows import WindowSpec
 
 Fail = Callable[[Columns, int, Exception], None]
 
