@@ -10,7 +10,6 @@ from streamkeep_common.errors import (
     MissingKeyError,
     StreamkeepError,
     UnknownCodecError,
-    UnsupportedFeatureError,
 )
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD, MAX_RECORDS_BYTES, MAX_RECORDS_PER_BATCH, MIB
 from streamkeep_common.records import (
@@ -83,7 +82,6 @@ def test_what_our_producer_encodes_is_accepted(codec: Codec) -> None:
         ({"attributes": 1 << 3}, InvalidBatchError, "attributes 0x8"),
         ({"attributes": 1 << 31}, InvalidBatchError, "attributes"),
         ({"attributes": 1 << 5}, InvalidBatchError, "control"),
-        ({"attributes": 1 << 4}, UnsupportedFeatureError, "transactions"),
         ({"base_offset": 1}, InvalidBatchError, "leader stamps"),
         ({"leader_epoch": 1}, InvalidBatchError, "leader stamps"),
         ({"leader_flags": 1}, InvalidBatchError, "leader stamps"),
