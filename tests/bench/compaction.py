@@ -60,6 +60,7 @@ async def one_round(bootstrap: str, admin: Admin, topic: str) -> tuple[Span, Spa
         while not await is_compacted(admin, topic):
             pass
     ended_s = time.perf_counter()
+    print(f"{topic}: compacted in {ended_s - began_s:.1f} s", flush=True)
     await asyncio.sleep(SETTLE_S)
     return (rested_s, began_s), (began_s, ended_s)
 
