@@ -13,7 +13,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.property.raft_chaos.member import ELECTION_TICKS
-from tests.property.raft_chaos.world import World
+from tests.property.raft_chaos.world import RaftChaos
 from tests.sim.seeds import seeds
 
 SEEDS = seeds(100)
@@ -34,19 +34,19 @@ HAPPENINGS = (
 
 
 def live(seed: int) -> Counter[str]:
-    world = World(seed, voters=3 if seed % 3 else 5)
+    world = RaftChaos(seed, voters=3 if seed % 3 else 5)
     for _ in range(STEPS):
         world.step()
     world.heal()
-    await_all(world, World.is_well)
+    await_all(world, RaftChaos.is_well)
     for _ in range(2 * ELECTION_TICKS):
         world.step()
-    await_all(world, World.is_well)
+    await_all(world, RaftChaos.is_well)
     assert_progress(world)
     return world.judge.seen
 
 
-def await_all(world: World, condition: Callable[[World], bool]) -> None:
+def await_all(world: RaftChaos, condition: Callable[[RaftChaos], bool]) -> None:
     for _ in range(HEALING_STEPS):
         if condition(world):
             return
@@ -54,7 +54,7 @@ def await_all(world: World, condition: Callable[[World], bool]) -> None:
     raise AssertionError("no leader, or somebody does not follow it")
 
 
-def assert_progress(world: World) -> None:
+def assert_progress(world: RaftChaos) -> None:
     """A proposal is committed everywhere, and a read is answered to everybody."""
     committed = world.judge.committed_index
     world.propose()

@@ -20,7 +20,7 @@ from streamkeep_common.seams import (
     Status,
     UnaryMethod,
 )
-from tests.sim.worlds import NAME, SERVER_HOST, TALK, World
+from tests.sim.worlds import NAME, SERVER_HOST, TALK, Seams
 
 ASK = UnaryMethod(f"/{NAME}/Ask", BytesValue, BytesValue)
 
@@ -71,7 +71,7 @@ async def never(*_arguments: Any) -> Any:
 
 
 async def listen(
-    world: World,
+    world: Seams,
     *,
     ask: UnaryFunction = echo,
     talk: StreamFunction = echo_stream,
@@ -82,7 +82,7 @@ async def listen(
 
 @asynccontextmanager
 async def serving(
-    world: World, *, ask: UnaryFunction = echo, talk: StreamFunction = echo_stream
+    world: Seams, *, ask: UnaryFunction = echo, talk: StreamFunction = echo_stream
 ) -> AsyncIterator[Channel]:
     listener = await listen(world, ask=ask, talk=talk)
     channel = world.client_network.dial(listener.address)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.sim.worlds import RunScenario, World
+from tests.sim.worlds import RunScenario, Seams
 
 # uvloop counts whole milliseconds, and looks at the clock once in each of its rounds.
 LOOP_RESOLUTION_S = 0.001
 
 
 def test_monotonic_time_is_the_loops_own(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         loop = asyncio.get_running_loop()
         before, now = loop.time(), world.clock.monotonic()
         await world.clock.sleep(2 * LOOP_RESOLUTION_S)
@@ -21,7 +21,7 @@ def test_monotonic_time_is_the_loops_own(run: RunScenario) -> None:
 
 
 def test_sleep_takes_at_least_as_long_as_asked(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         before = world.clock.monotonic()
         await world.clock.sleep(0.02)
         # A loop may fire a timer early by the resolution of its clock.
@@ -31,7 +31,7 @@ def test_sleep_takes_at_least_as_long_as_asked(run: RunScenario) -> None:
 
 
 def test_sleeping_for_nothing_lets_others_run(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         ran = asyncio.Event()
         asyncio.get_running_loop().call_soon(ran.set)
         async with asyncio.timeout(5):
@@ -42,7 +42,7 @@ def test_sleeping_for_nothing_lets_others_run(run: RunScenario) -> None:
 
 
 def test_the_wall_clock_counts_milliseconds_since_1970(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         before = world.clock.now_ms()
         await world.clock.sleep(0.01)
         assert before > 1_600_000_000_000

@@ -23,11 +23,11 @@ from tests.sim.contract_service import (
     serving,
     value,
 )
-from tests.sim.worlds import RunScenario, World, eventually
+from tests.sim.worlds import RunScenario, Seams, eventually
 
 
 def test_a_client_waits_for_a_server_that_does_not_read(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         reads = asyncio.Event()
         sent: list[int] = []
 
@@ -52,7 +52,7 @@ def test_a_client_waits_for_a_server_that_does_not_read(run: RunScenario) -> Non
 
 
 def test_a_server_waits_for_a_client_that_does_not_read(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         sent: list[int] = []
 
         async def pour(stream: Stream) -> None:
@@ -72,7 +72,7 @@ def test_a_server_waits_for_a_client_that_does_not_read(run: RunScenario) -> Non
 
 
 def test_a_send_that_is_given_up_ends_the_stream(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         handler = Witness(never)
         async with serving(world, talk=handler) as channel:
             stream = channel.open(TALK)
@@ -90,7 +90,7 @@ def test_a_send_that_is_given_up_ends_the_stream(run: RunScenario) -> None:
 
 
 def test_eight_mebibytes_go_through_both_ways(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         large = value(b"\x5a" * (8 << 20))
         async with serving(world) as channel:
             assert await channel.call(ASK, large, timeout_s=30) == large
@@ -103,7 +103,7 @@ def test_eight_mebibytes_go_through_both_ways(run: RunScenario) -> None:
 
 
 def test_a_message_over_the_limit_is_refused_and_the_stream_lives(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         too_large = value(b"x" * MAX_MESSAGE_BYTES)
         async with serving(world) as channel:
             async with fails_with(Status.RESOURCE_EXHAUSTED):

@@ -21,11 +21,11 @@ from tests.sim.contract_service import (
     serving,
     value,
 )
-from tests.sim.worlds import RunScenario, World, eventually
+from tests.sim.worlds import RunScenario, Seams, eventually
 
 
 def test_a_call_is_answered(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world) as channel:
             assert await channel.call(ASK, value(b"question"), timeout_s=5) == value(b"question")
 
@@ -36,7 +36,7 @@ def test_a_handler_knows_its_caller(run: RunScenario) -> None:
     async def who(_request: BytesValue, info: CallInfo) -> BytesValue:
         return value(info.peer.encode())
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, ask=who) as channel:
             assert (await channel.call(ASK, value(b""), timeout_s=5)).value
 
@@ -47,7 +47,7 @@ def test_the_status_that_a_handler_raises_reaches_the_caller(run: RunScenario) -
     async def refuse(_request: BytesValue, _info: CallInfo) -> BytesValue:
         raise RpcError(Status.FAILED_PRECONDITION, "not today")
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, ask=refuse) as channel:
             with pytest.raises(RpcError, match="not today") as caught:
                 await channel.call(ASK, value(b""), timeout_s=5)
@@ -62,7 +62,7 @@ def test_a_bug_in_a_handler_is_logged_and_not_told(
     async def stumble(_request: BytesValue, _info: CallInfo) -> BytesValue:
         raise LookupError("the secret is 42")
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, ask=stumble) as channel:
             with pytest.raises(RpcError) as caught:
                 await channel.call(ASK, value(b""), timeout_s=5)
@@ -75,7 +75,7 @@ def test_a_bug_in_a_handler_is_logged_and_not_told(
 
 
 def test_a_call_ends_at_its_deadline_and_so_does_its_handler(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         handler = Witness(never)
         async with serving(world, ask=handler) as channel:
             async with fails_with(Status.DEADLINE_EXCEEDED):
@@ -86,7 +86,7 @@ def test_a_call_ends_at_its_deadline_and_so_does_its_handler(run: RunScenario) -
 
 
 def test_a_caller_that_gives_up_ends_its_handler(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         handler = Witness(never)
         async with serving(world, ask=handler) as channel:
             call = asyncio.ensure_future(channel.call(ASK, value(b""), timeout_s=60))
@@ -100,7 +100,7 @@ def test_a_caller_that_gives_up_ends_its_handler(run: RunScenario) -> None:
 
 
 def test_an_unknown_method_is_unimplemented(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world) as channel:
             async with fails_with(Status.UNIMPLEMENTED):
                 unknown = UnaryMethod(f"/{NAME}/Unknown", BytesValue, BytesValue)
@@ -112,7 +112,7 @@ def test_an_unknown_method_is_unimplemented(run: RunScenario) -> None:
 
 
 def test_a_server_that_is_not_there_is_unavailable(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         listener = await listen(world)
         await listener.stop(0)
         channel = world.client_network.dial(listener.address)
@@ -126,7 +126,7 @@ def test_a_server_that_is_not_there_is_unavailable(run: RunScenario) -> None:
 
 
 def test_a_request_that_does_not_parse_is_an_invalid_argument(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world) as channel:
             stream = channel.open(TALK)
             await stream.send(b"\xff\xff\xff")
@@ -140,7 +140,7 @@ def test_an_answer_that_does_not_parse_is_an_internal_error(run: RunScenario) ->
     async def garble(stream: Stream) -> None:
         await stream.send(b"\xff\xff\xff")
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, talk=garble) as channel, fails_with(Status.INTERNAL):
             await channel.open(TALK).receive()
 

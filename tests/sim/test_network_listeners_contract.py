@@ -10,11 +10,11 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.seams import CallInfo, RpcError, Status
 from tests.sim.contract_service import ASK, TALK, Witness, echo_stream, fails_with, listen, never, value
-from tests.sim.worlds import RunScenario, World, eventually
+from tests.sim.worlds import RunScenario, Seams, eventually
 
 
 def test_a_taken_port_and_a_foreign_address_are_os_errors(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         listener = await listen(world)
         with pytest.raises(OSError, match=listener.address) as caught:
             await listen(world, address=listener.address)
@@ -28,7 +28,7 @@ def test_a_taken_port_and_a_foreign_address_are_os_errors(run: RunScenario) -> N
 
 
 def test_stopping_lets_handlers_finish_within_the_grace(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         may_finish = asyncio.Event()
 
         async def finish(request: BytesValue, _info: CallInfo) -> BytesValue:
@@ -54,7 +54,7 @@ def test_stopping_lets_handlers_finish_within_the_grace(run: RunScenario) -> Non
 
 
 def test_stopping_cancels_what_outlasts_the_grace_and_tells_clients_to_come_again(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         asked, talking = Witness(never), Witness(echo_stream)
         listener = await listen(world, ask=asked, talk=talking)
         channel = world.client_network.dial(listener.address)
@@ -76,7 +76,7 @@ def test_stopping_cancels_what_outlasts_the_grace_and_tells_clients_to_come_agai
 
 
 def test_a_channel_finds_a_restarted_server_within_a_second(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         listener = await listen(world)
         channel = world.client_network.dial(listener.address)
         assert await channel.call(ASK, value(b"1"), timeout_s=5) == value(b"1")

@@ -20,7 +20,7 @@ from tests.sim.contract_service import (
     serving,
     value,
 )
-from tests.sim.worlds import RunScenario, World, eventually
+from tests.sim.worlds import RunScenario, Seams, eventually
 
 
 def test_what_was_sent_before_an_error_arrives_before_it(run: RunScenario) -> None:
@@ -28,7 +28,7 @@ def test_what_was_sent_before_an_error_arrives_before_it(run: RunScenario) -> No
         await stream.send(value(b"last words"))
         raise RpcError(Status.ABORTED, "enough")
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, talk=send_and_fail) as channel:
             stream = channel.open(TALK)
             assert await stream.receive() == value(b"last words")
@@ -50,7 +50,7 @@ def test_a_send_that_comes_too_late_loses_neither_last_words_nor_status(
         if status is not None:
             raise RpcError(status, "enough")
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, talk=answer_once) as channel:
             stream = channel.open(TALK)
             with pytest.raises(RpcError):
@@ -68,7 +68,7 @@ def test_a_send_that_comes_too_late_loses_neither_last_words_nor_status(
 
 
 def test_a_handler_that_fails_while_it_sends_tells_its_client(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async def give_up(stream: Stream) -> None:
             sending = asyncio.ensure_future(stream.send(value(b"cut short")))
             await asyncio.sleep(0)
@@ -86,7 +86,7 @@ def test_a_handler_that_fails_while_it_sends_tells_its_client(run: RunScenario) 
 
 
 def test_a_send_that_is_cut_short_by_a_client_that_goes_is_no_complaint(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         given_up = asyncio.Event()
 
         async def give_up(stream: Stream) -> None:
@@ -114,7 +114,7 @@ def test_a_bug_in_a_stream_handler_is_an_internal_error(
     async def stumble(_stream: Stream) -> None:
         raise LookupError("a bug")
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, talk=stumble) as channel, fails_with(Status.INTERNAL):
             await channel.open(TALK).receive()
 
@@ -123,7 +123,7 @@ def test_a_bug_in_a_stream_handler_is_an_internal_error(
 
 
 def test_cancelling_a_stream_ends_both_sides(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         handler = Witness(echo_stream)
         async with serving(world, talk=handler) as channel:
             stream = channel.open(TALK)
@@ -143,7 +143,7 @@ def test_cancelling_a_stream_ends_both_sides(run: RunScenario) -> None:
 
 
 def test_a_stream_can_be_cancelled_before_it_was_used(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world) as channel:
             stream = channel.open(TALK)
             stream.cancel()
@@ -155,7 +155,7 @@ def test_a_stream_can_be_cancelled_before_it_was_used(run: RunScenario) -> None:
 
 
 def test_closing_a_channel_cancels_everything_under_way(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         handler = Witness(echo_stream)
         asked = Witness(never)
         async with serving(world, talk=handler, ask=asked) as channel:

@@ -7,11 +7,11 @@ import asyncio
 import pytest
 
 from tests.sim.contract_service import TALK, Stream, Witness, blocks, echo_stream, fill, never, serving, value
-from tests.sim.worlds import RunScenario, World
+from tests.sim.worlds import RunScenario, Seams
 
 
 def test_messages_go_both_ways_in_order_until_the_client_half_closes(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         handler = Witness(echo_stream)
         async with serving(world, talk=handler) as channel:
             stream = channel.open(TALK)
@@ -28,7 +28,7 @@ def test_messages_go_both_ways_in_order_until_the_client_half_closes(run: RunSce
 
 
 def test_serialized_bytes_go_as_they_are(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world) as channel:
             stream = channel.open(TALK)
             await stream.send(value(b"as bytes").SerializeToString())
@@ -45,7 +45,7 @@ def test_a_server_may_stream_after_one_request_and_a_half_close(run: RunScenario
         for number in range(3):
             await stream.send(value(b"%d" % number))
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, talk=count) as channel:
             stream = channel.open(TALK)
             await stream.send(value(b"3"))
@@ -59,7 +59,7 @@ def test_a_server_may_stream_after_one_request_and_a_half_close(run: RunScenario
 
 
 def test_a_client_that_sends_no_more_must_not_send(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world) as channel:
             stream = channel.open(TALK)
             await stream.half_close()
@@ -81,7 +81,7 @@ def test_a_receive_that_times_out_loses_nothing(run: RunScenario) -> None:
                 continue
         await stream.send(message)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, talk=patient_echo) as channel:
             stream = channel.open(TALK)
             for _ in range(3):
@@ -101,7 +101,7 @@ def test_streams_do_not_wait_for_each_other(run: RunScenario) -> None:
             await never()
         await echo_stream(stream)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         async with serving(world, talk=stall_or_echo) as channel:
             stalled = channel.open(TALK)
             await stalled.send(value(b"stall"))

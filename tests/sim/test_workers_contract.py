@@ -6,11 +6,11 @@ import asyncio
 
 import pytest
 
-from tests.sim.worlds import RunScenario, World
+from tests.sim.worlds import RunScenario, Seams
 
 
 def test_work_is_done_in_order_and_gives_its_result(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         worker = world.workers.start("in-order")
         done: list[int] = []
 
@@ -27,7 +27,7 @@ def test_work_is_done_in_order_and_gives_its_result(run: RunScenario) -> None:
 
 
 def test_what_work_raises_comes_out_of_its_future_and_the_next_work_is_done(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         worker = world.workers.start("raising")
 
         def fail() -> None:
@@ -44,7 +44,7 @@ def test_what_work_raises_comes_out_of_its_future_and_the_next_work_is_done(run:
 
 
 def test_stop_iteration_does_not_end_the_one_who_waits(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         worker = world.workers.start("stop-iteration")
         with pytest.raises(RuntimeError, match="StopIteration"):
             await worker.run(lambda: next(iter(())))
@@ -54,7 +54,7 @@ def test_stop_iteration_does_not_end_the_one_who_waits(run: RunScenario) -> None
 
 
 def test_cancelling_drops_the_result_but_not_the_work(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         worker = world.workers.start("cancelled")
         done: list[str] = []
         worker.run(lambda: done.append("cancelled")).cancel()
@@ -66,7 +66,7 @@ def test_cancelling_drops_the_result_but_not_the_work(run: RunScenario) -> None:
 
 
 def test_close_finishes_what_was_given_and_refuses_more(run: RunScenario) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: Seams) -> None:
         worker = world.workers.start("closing")
         done: list[int] = []
         for number in range(10):

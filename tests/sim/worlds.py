@@ -26,14 +26,14 @@ TALK = StreamMethod(f"/{NAME}/Talk", BytesValue, BytesValue)
 """The stream of that suite's service, which one of the worlds takes for one of records."""
 
 
-class World(Protocol):
+class Seams(Protocol):
     clock: Clock
     workers: Workers
     server_network: Network
     client_network: Network
 
 
-Scenario = Callable[[World], Coroutine[Any, Any, None]]
+Scenario = Callable[[Seams], Coroutine[Any, Any, None]]
 RunScenario = Callable[[Scenario], None]
 
 
@@ -104,7 +104,7 @@ def run_in_memory(scenario: Scenario) -> None:
 
 
 def _run_in(
-    make_world: Callable[[], World],
+    make_world: Callable[[], Seams],
     scenario: Scenario,
     loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,
 ) -> None:

@@ -11,7 +11,7 @@ from streamkeep_proto.v1.raft_pb2 import RaftEntry, SnapshotReceived
 from tests.property.raft_chaos.disk import Disk
 
 if TYPE_CHECKING:
-    from tests.property.raft_chaos.world import World
+    from tests.property.raft_chaos.world import RaftChaos
 
 ELECTION_TICKS = 6
 
@@ -19,7 +19,7 @@ ELECTION_TICKS = 6
 class Member:
     """One coordinator: its disk, its process if it runs, and the write that is under way."""
 
-    def __init__(self, world: World, coordinator_id: int, disk: Disk) -> None:
+    def __init__(self, world: RaftChaos, coordinator_id: int, disk: Disk) -> None:
         self.world = world
         self.id = coordinator_id
         self.disk = disk

@@ -9,7 +9,7 @@ from streamkeep_proto.v1.metadata_pb2 import QuorumMember, QuorumRecord
 from tests.property.raft_chaos.member import Member
 
 if TYPE_CHECKING:
-    from tests.property.raft_chaos.world import World
+    from tests.property.raft_chaos.world import RaftChaos
 
 
 def quorum_of(node: RaftNode) -> QuorumRecord:
@@ -18,13 +18,13 @@ def quorum_of(node: RaftNode) -> QuorumRecord:
     return node.log.quorum
 
 
-def keep_up_the_quorum(world: World) -> None:
+def keep_up_the_quorum(world: RaftChaos) -> None:
     for leader, node in world.leaders():
         if node.is_active and world.rng.random() < 0.3:
             _improve(world, leader, node)
 
 
-def _improve(world: World, leader: Member, node: RaftNode) -> None:
+def _improve(world: RaftChaos, leader: Member, node: RaftNode) -> None:
     """One change, if there is one to make: who is missing, emptied or ready to vote."""
     status = node.status()
     members = quorum_of(node).members

@@ -31,7 +31,7 @@ from tests.property.raft_chaos.quorum_upkeep import keep_up_the_quorum, quorum_o
 REFUSALS = (NotLeaderError, QuorumChangeError, TooMuchUncommittedError, TransferInProgressError)
 
 
-class World:
+class RaftChaos:
     """`voters` members at the beginning; the chaos lasts until `heal`."""
 
     def __init__(self, seed: int, voters: int) -> None:

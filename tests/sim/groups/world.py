@@ -11,7 +11,7 @@ from streamkeep_common.topics import partition_of_group
 from tests.sim.groups.ledger import GroupLedger
 from tests.sim.groups.members import GROUP, MemberHost
 from tests.sim.replication.watching import Watch
-from tests.sim.replication.world import ANY_TIME, Plan, Topic, World
+from tests.sim.replication.world import ANY_TIME, Plan, ReplicationWorld, Topic
 from tests.sim.simulation import Simulation
 
 MEMBERS = 3
@@ -20,7 +20,7 @@ TOPIC = Topic("flights", 4, 3, ANY_TIME)
 """One is enough, and others would take their time."""
 
 
-class GroupsWorld(World):
+class GroupsWorld(ReplicationWorld):
     """See the module."""
 
     def __init__(self, simulation: Simulation, watch: Watch, topics: tuple[Topic, ...] = (TOPIC,)) -> None:

@@ -24,16 +24,16 @@ from tests.sim.faults import (
 )
 from tests.sim.network_weather import MessageWeather
 from tests.sim.quorum.cluster import CoordinatorHost
-from tests.sim.quorum.world import World
+from tests.sim.quorum.world import QuorumWorld
 from tests.sim.victim import ROOM_BYTES
 
-Fault = Callable[[World, random.Random], Awaitable[None]]
+Fault = Callable[[QuorumWorld, random.Random], Awaitable[None]]
 
 
 # --- processes ---
 
 
-async def cut_power_at_a_promise(world: World, rng: random.Random) -> None:
+async def cut_power_at_a_promise(world: QuorumWorld, rng: random.Random) -> None:
     """Just when somebody has promised something: what is not on its disk by now never will be."""
     promises = rng.choice((("vote",), ("vote", "acknowledgement")))
     said: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -59,7 +59,7 @@ async def cut_power_at_a_promise(world: World, rng: random.Random) -> None:
         await down_for(world, host, rng.uniform(0.0, 0.5))
 
 
-async def restart_all(world: World, rng: random.Random) -> None:
+async def restart_all(world: QuorumWorld, rng: random.Random) -> None:
     """The lights go out, or everybody is killed."""
     hosts = [host for host in world.hosts.values() if host.is_up and host.name not in world.busy]
     power = rng.random() < 0.5
@@ -73,7 +73,7 @@ async def restart_all(world: World, rng: random.Random) -> None:
 # --- disks ---
 
 
-async def damage(world: World, rng: random.Random) -> None:
+async def damage(world: QuorumWorld, rng: random.Random) -> None:
     """A data directory is emptied, cut short or flipped while its process is down.
 
     One fault at a time: that a log was cut short is known from marks, which are written beside it and not
@@ -100,7 +100,7 @@ async def damage(world: World, rng: random.Random) -> None:
     await down_for(world, host, rng.uniform(0.0, 3.0))
 
 
-async def fill_disk(world: World, rng: random.Random) -> None:
+async def fill_disk(world: QuorumWorld, rng: random.Random) -> None:
     host = world.pick(rng)
     if host is None:
         return
@@ -111,7 +111,7 @@ async def fill_disk(world: World, rng: random.Random) -> None:
     await down_for(world, host, rng.uniform(0.0, 1.0))
 
 
-async def fail_syncs(world: World, rng: random.Random) -> None:
+async def fail_syncs(world: QuorumWorld, rng: random.Random) -> None:
     """What was written is not on the disk, though it can be read: the machine is not trusted any more."""
     host = world.pick(rng)
     if host is None:
@@ -127,7 +127,7 @@ async def fail_syncs(world: World, rng: random.Random) -> None:
     await down_for(world, host, rng.uniform(0.0, 1.0))
 
 
-async def _until_it_ends(world: World, host: CoordinatorHost, rng: random.Random) -> None:
+async def _until_it_ends(world: QuorumWorld, host: CoordinatorHost, rng: random.Random) -> None:
     world.busy.add(host.name)
     world.expects_end.add(host.number)
     for _ in range(100):
@@ -140,7 +140,7 @@ async def _until_it_ends(world: World, host: CoordinatorHost, rng: random.Random
 # --- the network between coordinators ---
 
 
-async def worsen_weather(world: World, rng: random.Random) -> None:
+async def worsen_weather(world: QuorumWorld, rng: random.Random) -> None:
     """Much more of what happens to single messages, for a while."""
     note(world, "bad weather")
     world.fabric.weather.of_messages[EXCHANGE.path] = MessageWeather(
@@ -153,13 +153,13 @@ async def worsen_weather(world: World, rng: random.Random) -> None:
 # --- the members ---
 
 
-async def transfer_leadership(world: World, rng: random.Random) -> None:
+async def transfer_leadership(world: QuorumWorld, rng: random.Random) -> None:
     voters = world.voters()
     if voters:
         await world.simulation_task(world.operator.transfer(rng.choice([0, *voters])))
 
 
-async def change_members(world: World, rng: random.Random) -> None:
+async def change_members(world: QuorumWorld, rng: random.Random) -> None:
     """One comes, if there is one outside; else one goes and comes back, perhaps with an empty directory."""
     outside = [
         number for number in world.hosts if number not in world.members() and not world.is_busy(number)
@@ -183,7 +183,7 @@ async def change_members(world: World, rng: random.Random) -> None:
         await world.simulation_task(world.operator.add(number))
 
 
-async def _wipe(world: World, host: CoordinatorHost, rng: random.Random) -> None:
+async def _wipe(world: QuorumWorld, host: CoordinatorHost, rng: random.Random) -> None:
     """Nobody's directory any more: as an operator does before the machine is given back."""
     world.busy.add(host.name)
     if host.is_up:
@@ -195,7 +195,7 @@ async def _wipe(world: World, host: CoordinatorHost, rng: random.Random) -> None
 # --- brokers ---
 
 
-async def kill_broker(world: World, rng: random.Random) -> None:
+async def kill_broker(world: QuorumWorld, rng: random.Random) -> None:
     broker = world.brokers[rng.choice(list(world.brokers))]
     with world.troubles.of(broker.number):
         if broker.machine is None:
@@ -208,7 +208,7 @@ async def kill_broker(world: World, rng: random.Random) -> None:
         await asyncio.sleep(5.0)
 
 
-async def cut_broker_off(world: World, rng: random.Random) -> None:
+async def cut_broker_off(world: QuorumWorld, rng: random.Random) -> None:
     """From some coordinators, one way or both."""
     broker = world.brokers[rng.choice(list(world.brokers))]
     names = [host.name for host in world.hosts.values()]

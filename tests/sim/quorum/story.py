@@ -7,7 +7,7 @@ from unittest.mock import patch
 from streamkeep_coordinator import snapshotter
 from tests.sim.linearizability import check
 from tests.sim.quorum.faults import FAULTS
-from tests.sim.quorum.world import World
+from tests.sim.quorum.world import QuorumWorld
 from tests.sim.seed_run import Result, run_story, trouble, until
 from tests.sim.simulation import Simulation
 from tests.sim.violation import InvariantError
@@ -18,7 +18,7 @@ LINEARIZABLE = "the history of each topic name is linearizable"
 
 
 async def story(simulation: Simulation) -> Result:
-    world = World(simulation)
+    world = QuorumWorld(simulation)
     await world.begin()
     await trouble(world, FAULTS, simulation.rng("faults"))
     simulation.note("healed")
@@ -30,7 +30,7 @@ async def story(simulation: Simulation) -> Result:
     return Result.of(simulation)
 
 
-async def recover(world: World) -> None:
+async def recover(world: QuorumWorld) -> None:
     """Within bounded time: somebody decides, everybody can write, all have the same, nobody is missing."""
     await until(lambda: world.active() is not None, 10, "there is an active coordinator")
     writes = [client.writes_done for client in world.clients]
@@ -47,7 +47,7 @@ async def recover(world: World) -> None:
     await until(lambda: _is_even(world), 20, "all members have the same, and so have brokers")
 
 
-def _is_whole(world: World) -> bool:
+def _is_whole(world: QuorumWorld) -> bool:
     world.settle_damage()
     members = world.judge.quorum.members
     own = {
@@ -56,7 +56,7 @@ def _is_whole(world: World) -> bool:
     return not world.damaged and all(each.voter and each.directory_id in own for each in members)
 
 
-def _is_even(world: World) -> bool:
+def _is_even(world: QuorumWorld) -> bool:
     index = world.judge.agreement.committed_index
     for number in world.members():
         inside = world.judge.seat_of(world.hosts[number])

@@ -52,7 +52,7 @@ class Plan:
         )
 
 
-class World:
+class QuorumWorld:
     """Everything of one seed. Hosts are numbered from 1; those above `plan.members` are spares."""
 
     def __init__(self, simulation: Simulation) -> None:

@@ -14,11 +14,11 @@ from streamkeep_common.methods import PRODUCE, REPLICATE
 from streamkeep_proto.v1.broker_pb2 import ProduceResponse
 from streamkeep_proto.v1.errors_pb2 import NONE, ErrorCode
 from streamkeep_proto.v1.replication_pb2 import ReplicateResponse
-from tests.sim.replication.world import World
+from tests.sim.replication.world import ReplicationWorld
 
 
 @contextmanager
-def counting(world: World) -> Iterator[None]:
+def counting(world: ReplicationWorld) -> Iterator[None]:
     """While it is entered everything is counted in the simulation's trace."""
     note = world.simulation.note
     rightly = ProducerStates.check

@@ -11,28 +11,28 @@ from tests.sim import faults
 from tests.sim.faults import cut, down_for, note
 from tests.sim.network_weather import MessageWeather
 from tests.sim.replication.hosts import BrokerHost
-from tests.sim.replication.world import World
+from tests.sim.replication.world import ReplicationWorld
 from tests.sim.victim import ROOM_BYTES
 
-Fault = Callable[[World, random.Random], Awaitable[None]]
+Fault = Callable[[ReplicationWorld, random.Random], Awaitable[None]]
 
 
 # --- processes ---
 
 
-async def cut_power(world: World, rng: random.Random) -> None:
+async def cut_power(world: ReplicationWorld, rng: random.Random) -> None:
     """In a world where that does not happen the process is killed instead."""
     await (faults.cut_power if world.plan.power_may_fail else faults.kill)(world, rng)
 
 
-async def kill_broker(world: World, rng: random.Random) -> None:
+async def kill_broker(world: ReplicationWorld, rng: random.Random) -> None:
     """Back at once, or after it was fenced."""
     host = world.pick_broker(rng)
     if host is not None:
         await _kill_all(world, [host], rng)
 
 
-async def kill_leader(world: World, rng: random.Random) -> None:
+async def kill_leader(world: ReplicationWorld, rng: random.Random) -> None:
     """Of some partition; perhaps the active coordinator with it."""
     host = _leader_of_any(world, rng)
     if host is None:
@@ -47,7 +47,7 @@ async def kill_leader(world: World, rng: random.Random) -> None:
         await _kill_all(world, [host], rng)
 
 
-async def kill_majority(world: World, rng: random.Random) -> None:
+async def kill_majority(world: ReplicationWorld, rng: random.Random) -> None:
     """Most brokers at once, or all of them; they come back in any order."""
     free = [host for host in world.brokers.values() if host.is_up and host.name not in world.busy]
     count = rng.choice((len(world.brokers) // 2 + 1, len(world.brokers)))
@@ -56,7 +56,7 @@ async def kill_majority(world: World, rng: random.Random) -> None:
         await _kill_all(world, rng.sample(free, count), rng)
 
 
-async def crash_in_swap(world: World, rng: random.Random) -> None:
+async def crash_in_swap(world: ReplicationWorld, rng: random.Random) -> None:
     """A broker dies while it puts a compacted segment in place. Its disk is slow, so that this takes long."""
     host = world.pick_broker(rng)
     if host is None:
@@ -74,7 +74,7 @@ async def crash_in_swap(world: World, rng: random.Random) -> None:
         await _kill_all(world, [host], rng)
 
 
-async def _kill_all(world: World, hosts: list[BrokerHost], rng: random.Random) -> None:
+async def _kill_all(world: ReplicationWorld, hosts: list[BrokerHost], rng: random.Random) -> None:
     by_power = world.plan.power_may_fail and rng.random() < 0.5
     for host in hosts:
         world.busy.add(host.name)
@@ -84,14 +84,14 @@ async def _kill_all(world: World, hosts: list[BrokerHost], rng: random.Random) -
     await asyncio.gather(*(down_for(world, host, rng.uniform(0.0, longest_s)) for host in hosts))
 
 
-async def shut_down(world: World, rng: random.Random) -> None:
+async def shut_down(world: ReplicationWorld, rng: random.Random) -> None:
     """SIGTERM, and started again."""
     host = world.pick_broker(rng)
     if host is not None:
         await _restart(world, host, rng)
 
 
-async def rolling_restart(world: World, rng: random.Random) -> None:
+async def rolling_restart(world: ReplicationWorld, rng: random.Random) -> None:
     """One broker after the other, each when the one before is back."""
     note(world, "rolling restart")
     for host in world.brokers.values():
@@ -100,7 +100,7 @@ async def rolling_restart(world: World, rng: random.Random) -> None:
             await _patiently(lambda: host.is_ready, 5)  # noqa: B023 - it is awaited here
 
 
-async def _restart(world: World, host: BrokerHost, rng: random.Random) -> None:
+async def _restart(world: ReplicationWorld, host: BrokerHost, rng: random.Random) -> None:
     world.busy.add(host.name)
     note(world, "shut down", host.name)
     await host.shut_down()
@@ -115,7 +115,7 @@ async def _patiently(condition: Callable[[], bool], seconds: float) -> None:
         await asyncio.sleep(0.05)
 
 
-def _leader_of_any(world: World, rng: random.Random) -> BrokerHost | None:
+def _leader_of_any(world: ReplicationWorld, rng: random.Random) -> BrokerHost | None:
     image = world.judge.metadata.image
     numbers = sorted({each.leader for topic in image.topics.values() for each in topic.partitions})
     hosts = [world.brokers[number] for number in numbers if number]
@@ -126,7 +126,7 @@ def _leader_of_any(world: World, rng: random.Random) -> BrokerHost | None:
 # --- disks ---
 
 
-async def empty_disk(world: World, rng: random.Random) -> None:
+async def empty_disk(world: ReplicationWorld, rng: random.Random) -> None:
     """Of one broker at a time: what two lose at once may be gone for ever."""
     host = world.pick_broker(rng)
     if host is None or not world.may_damage(host):
@@ -139,7 +139,7 @@ async def empty_disk(world: World, rng: random.Random) -> None:
     await down_for(world, host, rng.uniform(0.0, 3.0))
 
 
-async def flip_bit(world: World, rng: random.Random) -> None:
+async def flip_bit(world: ReplicationWorld, rng: random.Random) -> None:
     """In a segment of a broker, restarted by it or not. What is kept once only cannot be made good."""
     host = world.pick_broker(rng)
     if host is None or not world.may_damage(host):
@@ -156,7 +156,7 @@ async def flip_bit(world: World, rng: random.Random) -> None:
         await down_for(world, host, rng.uniform(0.0, 1.0))
 
 
-async def fill_disk(world: World, rng: random.Random) -> None:
+async def fill_disk(world: ReplicationWorld, rng: random.Random) -> None:
     """Of a broker, or of all of them; there is room again after a while."""
     everybody = rng.random() < 0.2
     host = world.pick_broker(rng)
@@ -176,7 +176,7 @@ async def fill_disk(world: World, rng: random.Random) -> None:
 # --- operators ---
 
 
-async def reassign(world: World, rng: random.Random) -> None:
+async def reassign(world: ReplicationWorld, rng: random.Random) -> None:
     """Some partitions go to other brokers; it may be called off before that is complete."""
     partitions = rng.sample(list(world.ledgers), rng.randint(1, 3))
     targets = {}
@@ -194,12 +194,12 @@ async def reassign(world: World, rng: random.Random) -> None:
         await world.as_operator(world.admin.cancel_reassignments(partitions))
 
 
-async def prefer_leaders(world: World, rng: random.Random) -> None:
+async def prefer_leaders(world: ReplicationWorld, rng: random.Random) -> None:
     note(world, "preferred leaders asked")
     await world.as_operator(world.admin.elect_leaders())
 
 
-async def delete_records(world: World, rng: random.Random) -> None:
+async def delete_records(world: ReplicationWorld, rng: random.Random) -> None:
     """Up to any readable offset, which need not be where a batch begins."""
     topic_partition = rng.choice(list(world.ledgers))
     history = world.history(topic_partition)
@@ -211,7 +211,7 @@ async def delete_records(world: World, rng: random.Random) -> None:
 # --- the network ---
 
 
-async def isolate_leader(world: World, rng: random.Random) -> None:
+async def isolate_leader(world: ReplicationWorld, rng: random.Random) -> None:
     """From coordinators, from other brokers, or from both; clients reach it still."""
     host = _leader_of_any(world, rng)
     if host is None:
@@ -224,7 +224,7 @@ async def isolate_leader(world: World, rng: random.Random) -> None:
     await cut(world, links, rng)
 
 
-async def worsen_weather(world: World, rng: random.Random) -> None:
+async def worsen_weather(world: ReplicationWorld, rng: random.Random) -> None:
     """Connections break, messages are slow, and Raft's get lost; for a while."""
     note(world, "bad weather")
     weather = world.fabric.weather

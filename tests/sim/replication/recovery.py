@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.sim.replication.world import FINAL_READER, World
+from tests.sim.replication.world import FINAL_READER, ReplicationWorld
 from tests.sim.seed_run import until
 
 
-async def recover(world: World) -> None:
+async def recover(world: ReplicationWorld) -> None:
     """Somebody decides, all replicas are in sync, everybody makes progress, everything is read."""
     await until(lambda: world.active() is not None, 15, "there is an active coordinator")
     await until(lambda: _all_live(world), 20, "every broker is unfenced")
@@ -41,7 +41,7 @@ async def recover(world: World) -> None:
         ledger.settle()
 
 
-async def _force_leaders(world: World) -> None:
+async def _force_leaders(world: ReplicationWorld) -> None:
     """A broker may be fenced once more for a moment: an operator who is refused asks again."""
     async with asyncio.timeout(20):
         while _without_leader(world, by_force=True):
@@ -49,18 +49,18 @@ async def _force_leaders(world: World) -> None:
             await asyncio.sleep(0.5)
 
 
-def _all_live(world: World) -> bool:
+def _all_live(world: ReplicationWorld) -> bool:
     image = world.judge.metadata.image
     return all(number in image.brokers and not image.brokers[number].fenced for number in world.brokers)
 
 
-def _without_leader(world: World, *, by_force: bool) -> bool:
+def _without_leader(world: ReplicationWorld, *, by_force: bool) -> bool:
     """Some partition has none; those that need force to get one count only with `by_force`."""
     images = [world.partition_image(each) for each in world.ledgers]
     return any(not image.leader and (by_force or not image.last_members) for image in images)
 
 
-def _out_of_sync(world: World) -> list[str]:
+def _out_of_sync(world: ReplicationWorld) -> list[str]:
     """Or without a leader, or being moved."""
     metadata = world.judge.metadata
     return [
@@ -74,7 +74,7 @@ def _out_of_sync(world: World) -> list[str]:
     ]
 
 
-def _unread(world: World) -> list[str]:
+def _unread(world: ReplicationWorld) -> list[str]:
     """Readers that have not come to the end of what is committed."""
     return [
         f"{reader} at {ledger.position(reader)} of {ledger.name}, {world.history(each).committed_end}"
@@ -84,7 +84,7 @@ def _unread(world: World) -> list[str]:
     ]
 
 
-def _different(world: World) -> list[str]:
+def _different(world: ReplicationWorld) -> list[str]:
     """Replicas that do not end where what is committed ends, now that nothing is written any more."""
     return [
         f"{replica.name} ends at {replica.end_offset}, high watermark {replica.high_watermark}, "

@@ -12,7 +12,7 @@ from tests.sim.replication.counting import counting
 from tests.sim.replication.faults import FAULTS, FAULTS_WITH_COMPACTION
 from tests.sim.replication.recovery import recover
 from tests.sim.replication.watching import Watch
-from tests.sim.replication.world import Plan, World
+from tests.sim.replication.world import Plan, ReplicationWorld
 from tests.sim.seed_run import Result, run_story, trouble
 from tests.sim.simulation import Simulation
 
@@ -25,7 +25,7 @@ SMALLER = (
 
 async def story(simulation: Simulation, watch: Watch, *, compaction: bool) -> Result:
     plan = Plan.draw(simulation)
-    world = World(
+    world = ReplicationWorld(
         simulation, watch, plan.with_compaction(simulation.rng("compaction")) if compaction else plan
     )
     with counting(world):

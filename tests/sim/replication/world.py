@@ -106,7 +106,7 @@ class Plan:
                 yield TopicPartition(topic.name, number)
 
 
-class World:
+class ReplicationWorld:
     """Everything of one seed. Coordinators and brokers are numbered from 1."""
 
     def __init__(self, simulation: Simulation, watch: Watch, plan: Plan | None = None) -> None:

@@ -7,13 +7,13 @@ import pytest
 from streamkeep_broker.log.identity import DirectoryRefusedError
 from streamkeep_proto.v1 import errors_pb2
 from tests.unit.broker.clients import item, make_batch
-from tests.unit.broker.world import COORDINATOR, TOPIC, World, simulated
+from tests.unit.broker.world import COORDINATOR, TOPIC, OneBroker, simulated
 
 OTHER_TOPIC = bytes(range(16))
 
 
 @simulated
-async def test_a_broker_waits_for_its_coordinator(world: World) -> None:
+async def test_a_broker_waits_for_its_coordinator(world: OneBroker) -> None:
     starting = world.client.spawn(world.start_broker())
     await world.client.clock.sleep(20)
     assert not starting.done()
@@ -22,7 +22,7 @@ async def test_a_broker_waits_for_its_coordinator(world: World) -> None:
 
 
 @simulated
-async def test_a_stopping_broker_answers_what_waits_and_says_where_to_go(world: World) -> None:
+async def test_a_stopping_broker_answers_what_waits_and_says_where_to_go(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await fetcher.start(TOPIC)
@@ -45,7 +45,7 @@ async def test_a_stopping_broker_answers_what_waits_and_says_where_to_go(world: 
 
 
 @simulated
-async def test_a_stopping_broker_does_not_wait_for_a_dead_disk(world: World) -> None:
+async def test_a_stopping_broker_does_not_wait_for_a_dead_disk(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     producer = world.producer()
     world.machine.workers.stall()
@@ -58,7 +58,7 @@ async def test_a_stopping_broker_does_not_wait_for_a_dead_disk(world: World) -> 
 
 
 @simulated
-async def test_after_a_clean_stop_nothing_is_scanned(world: World) -> None:
+async def test_after_a_clean_stop_nothing_is_scanned(world: OneBroker) -> None:
     await world.start()
     await world.producer().produce(item(TOPIC, make_batch([b"a"])))
     await world.stop_broker()
@@ -68,7 +68,7 @@ async def test_after_a_clean_stop_nothing_is_scanned(world: World) -> None:
 
 
 @simulated
-async def test_a_directory_of_another_broker_is_refused(world: World) -> None:
+async def test_a_directory_of_another_broker_is_refused(world: OneBroker) -> None:
     await world.start()
     await world.stop_broker()
     with pytest.raises(DirectoryRefusedError, match="belongs to broker 1, and this is broker 2"):
@@ -76,14 +76,14 @@ async def test_a_directory_of_another_broker_is_refused(world: World) -> None:
 
 
 @simulated
-async def test_a_directory_in_use_is_refused(world: World) -> None:
+async def test_a_directory_in_use_is_refused(world: OneBroker) -> None:
     await world.start()
     with pytest.raises(DirectoryRefusedError, match="in use by another process"):
         await world.start_broker()
 
 
 @simulated
-async def test_an_address_in_use_is_refused_and_the_directories_are_let_go(world: World) -> None:
+async def test_an_address_in_use_is_refused_and_the_directories_are_let_go(world: OneBroker) -> None:
     await world.start()
     with pytest.raises(OSError, match="broker1:7201"):
         await world.start_broker(2, listen="broker1:7201", data_dirs="/other")
@@ -91,7 +91,7 @@ async def test_an_address_in_use_is_refused_and_the_directories_are_let_go(world
 
 
 @simulated
-async def test_a_new_incarnation_has_a_new_leader_epoch(world: World) -> None:
+async def test_a_new_incarnation_has_a_new_leader_epoch(world: OneBroker) -> None:
     await world.start()
     await world.producer().produce(item(TOPIC, make_batch([b"a"])))
     world.kill_broker()
@@ -104,7 +104,7 @@ async def test_a_new_incarnation_has_a_new_leader_epoch(world: World) -> None:
 
 
 @simulated
-async def test_a_topic_may_go_while_its_logs_are_still_being_made(world: World) -> None:
+async def test_a_topic_may_go_while_its_logs_are_still_being_made(world: OneBroker) -> None:
     await world.start()
     world.create_topic(OTHER_TOPIC, "large", partitions=200)
     await world.until(lambda: len(world.broker.partitions) > 1)

@@ -15,7 +15,7 @@ from streamkeep_proto.v1 import errors_pb2
 from tests.sim.seeds import seeds
 from tests.sim.simulation import Simulation, run_simulation
 from tests.unit.broker.clients import Producer, item, make_batch
-from tests.unit.broker.world import TOPIC, World
+from tests.unit.broker.world import TOPIC, OneBroker
 
 BATCHES = 60
 IN_FLIGHT = 5
@@ -31,7 +31,7 @@ def value(number: int) -> bytes:
 class RetryingProducer:
     """As an SDK does: after a failure it sends again from its oldest unacknowledged batch, one in flight."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: OneBroker) -> None:
         self.world = world
         self.acknowledged: list[int] = []
 
@@ -68,7 +68,7 @@ class RetryingProducer:
         return True
 
 
-async def scenario(world: World, rng: random.Random) -> None:
+async def scenario(world: OneBroker, rng: random.Random) -> None:
     await world.start(segment_bytes="4096")
     producer = RetryingProducer(world)
     producing = world.client.spawn(producer.run())
@@ -91,6 +91,6 @@ async def scenario(world: World, rng: random.Random) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_every_acknowledged_record_is_there_once_in_order(seed: int) -> None:
     async def run(simulation: Simulation) -> None:
-        await scenario(World(simulation), simulation.rng("crashes"))
+        await scenario(OneBroker(simulation), simulation.rng("crashes"))
 
     run_simulation(seed, run, max_time_s=600)

@@ -23,10 +23,10 @@ assert len(TOPIC) == 16
 OTHER_TOPIC = b"nobody-knows-it!"
 """No topic of it exists until a test creates it."""
 
-Scenario = Callable[["World"], Coroutine[Any, Any, None]]
+Scenario = Callable[["OneBroker"], Coroutine[Any, Any, None]]
 
 
-class World:
+class OneBroker:
     """What a scenario is given. Nothing runs yet: most begin with `start`."""
 
     def __init__(self, simulation: Simulation) -> None:
@@ -107,4 +107,4 @@ class World:
 
 def simulated(scenario: Scenario) -> Callable[[], None]:
     """Make a test of a scenario: it runs in virtual time, from one seed."""
-    return as_test(scenario, lambda simulation: scenario(World(simulation)))
+    return as_test(scenario, lambda simulation: scenario(OneBroker(simulation)))

@@ -30,7 +30,7 @@ from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
 from tests.unit.common.image.records import broker, directory_id, feature_level, topic, topic_id
 from tests.unit.coordinator.brokers import Broker
 from tests.unit.coordinator.members import Members, simulate_members
-from tests.unit.coordinator.world import World, simulate
+from tests.unit.coordinator.world import OneCoordinator, simulate
 
 
 def test_nothing_begins_on_a_duty_that_has_ended() -> None:
@@ -73,7 +73,7 @@ async def create(members: Members) -> bytes:
     return response.outcomes[0].topic_id
 
 
-async def lost_and_found(world: World, partitions: int) -> Broker:
+async def lost_and_found(world: OneCoordinator, partitions: int) -> Broker:
     """A broker whose disk was away and is back: it has reported what it has, and is not up yet."""
     (broker,) = await world.live_brokers(1)
     topic_id = (await world.create("t", partitions=partitions)).outcomes[0].topic_id
@@ -109,7 +109,7 @@ def test_elections_of_last_resort_are_held_so_many_at_a_time() -> None:
         passes.append(len(winners))
         return elect_winners(image, winners)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         newcomer = await lost_and_found(world, 5)
         await newcomer.join()
         async with asyncio.timeout(2):
@@ -131,7 +131,7 @@ def test_nobody_looks_for_winners_where_nothing_is_new() -> None:
         looks.append(image)
         return winners(self, image)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await lost_and_found(world, 1)
         await asyncio.sleep(2)
 

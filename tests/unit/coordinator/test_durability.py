@@ -16,12 +16,12 @@ from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.coordinator_pb2 import WatchRequest
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumRequest
 from tests.sim.seeds import seeds
-from tests.unit.coordinator.world import DATA, World, simulate
+from tests.unit.coordinator.world import DATA, OneCoordinator, simulate
 
 
 @pytest.mark.parametrize("power_cut", [False, True])
 def test_topics_survive_a_kill_and_a_power_cut(power_cut: bool) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         await world.create("a", "b")
         await world.restart(power_cut=power_cut)
@@ -31,7 +31,7 @@ def test_topics_survive_a_kill_and_a_power_cut(power_cut: bool) -> None:
 
 
 def test_each_start_is_a_new_term_of_the_same_cluster() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         for _ in range(3):
             await world.stop()
             await world.start()
@@ -51,13 +51,13 @@ def test_what_was_answered_survives_power_cuts_at_any_moment(
     monkeypatch.setattr(snapshotter, "TRAILING_ENTRIES", 3)
     answered: list[str] = []
 
-    async def create(world: World, client: int) -> None:
+    async def create(world: OneCoordinator, client: int) -> None:
         for number in range(1000):
             name = f"t-{len(answered)}-{client}-{number}"
             await world.create(name)
             answered.append(name)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         rng = world.simulation.rng("test")
         brokers = await world.live_brokers(1)
         for _ in range(6):
@@ -76,7 +76,7 @@ def test_what_was_answered_survives_power_cuts_at_any_moment(
 
 
 def test_changes_that_come_together_share_a_flush() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         before = world.disk.file_syncs
         await asyncio.gather(*(world.create(f"t{number}") for number in range(100)))
@@ -87,7 +87,7 @@ def test_changes_that_come_together_share_a_flush() -> None:
 
 @pytest.mark.parametrize("operation", ["write", "sync"])
 def test_a_failed_flush_is_final_and_what_waits_is_refused(operation: str) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         await world.create("safe")
         world.disk.fail(operation, error=errno.EIO)  # type: ignore[arg-type]
@@ -107,7 +107,7 @@ def test_a_failed_flush_is_final_and_what_waits_is_refused(operation: str) -> No
 def test_a_bug_on_the_way_to_the_log_ends_the_process_and_leaves_nobody_waiting(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
 
         def stumble(_storage: Storage, **_what: object) -> None:
@@ -126,7 +126,7 @@ def test_a_snapshot_takes_the_place_of_old_entries(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(wal, "SEGMENT_BYTES", 1_000)
     monkeypatch.setattr(snapshotter, "TRAILING_ENTRIES", 5)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         names = [f"t{number:02}" for number in range(40)]
         for name in names:
@@ -142,7 +142,7 @@ def test_a_snapshot_takes_the_place_of_old_entries(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_corrupt_log_is_set_aside_and_the_coordinator_says_so() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         await world.create("a")
         world.disk.flip_bit(DATA / "log-00000000000000000001.wal", 60, 3)
@@ -157,7 +157,7 @@ def test_a_corrupt_log_is_set_aside_and_the_coordinator_says_so() -> None:
 
 
 def test_a_stop_ends_streams_with_a_word_and_does_not_wait_for_them() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         broker = world.broker(3)
         await broker.open()

@@ -20,15 +20,15 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     SessionRequest,
 )
 from tests.unit.coordinator.members import Members, simulate_members, until
-from tests.unit.coordinator.world import World, simulate
+from tests.unit.coordinator.world import OneCoordinator, simulate
 
 
-async def metadata_index(world: World) -> int:
+async def metadata_index(world: OneCoordinator) -> int:
     answer = await world.client.call(DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=5)
     return answer.metadata_index
 
 
-async def is_fenced(world: World, broker_id: int) -> bool:
+async def is_fenced(world: OneCoordinator, broker_id: int) -> bool:
     answer = await world.client.call(DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=5)
     return next(broker.fenced for broker in answer.brokers if broker.broker_id == broker_id)
 
@@ -38,7 +38,7 @@ def test_a_dead_broker_gives_up_its_topics_piece_by_piece_and_is_fenced(
 ) -> None:
     monkeypatch.setattr(session_manager, "TOPICS_AT_A_TIME", 2)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await world.live_brokers(2)
         names = "abcdefghi"
         await world.create(*names, partitions=2, replicas=2)
@@ -59,7 +59,7 @@ def test_a_broker_that_is_back_before_all_its_topics_are_passed_on_is_not_fenced
 ) -> None:
     monkeypatch.setattr(session_manager, "TOPICS_AT_A_TIME", 1)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         first, _ = await world.live_brokers(2)
         names = [f"t{number:02}" for number in range(60)]
         await world.create(*names, replicas=2)
@@ -80,7 +80,7 @@ def test_a_broker_that_is_back_before_all_its_topics_are_passed_on_is_not_fenced
 def test_a_broker_that_stops_hands_over_its_topics_piece_by_piece(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session_manager, "TOPICS_AT_A_TIME", 2)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         first, _ = await world.live_brokers(2)
         names = "abcdefghi"
         await world.create(*names, partitions=2, replicas=2)
@@ -99,7 +99,7 @@ def test_a_broker_that_stops_hands_over_its_topics_piece_by_piece(monkeypatch: p
 def test_many_topics_are_made_in_several_steps_and_all_are_answered(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin, "PARTITIONS_PER_COMMAND", 4)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         before = await metadata_index(world)
         names = "abcdefg"
@@ -115,7 +115,7 @@ def test_a_broker_that_goes_before_all_is_handed_over_leaves_nothing_without_a_l
 ) -> None:
     monkeypatch.setattr(session_manager, "TOPICS_AT_A_TIME", 1)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         first, _ = await world.live_brokers(2)
         names = [f"t{number:02}" for number in range(60)]
         await world.create(*names, replicas=2)

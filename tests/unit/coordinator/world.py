@@ -25,7 +25,7 @@ from tests.unit.coordinator.brokers import Broker
 ADDRESS = "coordinator:7101"
 
 
-class World:
+class OneCoordinator:
     """One coordinator on a host and a disk of its own, and a client's machine."""
 
     def __init__(self, simulation: Simulation, **settings: str) -> None:
@@ -81,11 +81,13 @@ class World:
         return response.topics[0].partitions[partition]
 
 
-def simulate(scenario: Callable[[World], Coroutine[Any, Any, None]], seed: int = 1, **settings: str) -> None:
+def simulate(
+    scenario: Callable[[OneCoordinator], Coroutine[Any, Any, None]], seed: int = 1, **settings: str
+) -> None:
     """Run a scenario with a started coordinator."""
 
     async def run(simulation: Simulation) -> None:
-        world = World(simulation, **settings)
+        world = OneCoordinator(simulation, **settings)
         await world.start()
         await scenario(world)
 

@@ -17,7 +17,7 @@ from tests.unit.sdk.fake_cluster import FakeCluster
 _numbers = count(1)
 
 
-class World:
+class FakeInProcess:
     """A fake cluster within this process, on the SDK's own loop."""
 
     def __init__(self) -> None:
@@ -42,8 +42,8 @@ class World:
 
 
 @pytest.fixture
-def world() -> Iterator[World]:
-    return World()
+def world() -> Iterator[FakeInProcess]:
+    return FakeInProcess()
 
 
 def until(condition: Callable[[], bool]) -> None:
@@ -55,7 +55,7 @@ def until(condition: Callable[[], bool]) -> None:
     raise AssertionError("it did not come to pass")
 
 
-def test_hooks_are_called_on_the_thread_that_reads_and_may_commit(world: World) -> None:
+def test_hooks_are_called_on_the_thread_that_reads_and_may_commit(world: FakeInProcess) -> None:
     world.fill(100, partitions=2)
     heard: list[tuple[str, list[TopicPartition], threading.Thread]] = []
     with Consumer(world.bootstrap, group="g") as one:
@@ -86,7 +86,7 @@ def test_hooks_are_called_on_the_thread_that_reads_and_may_commit(world: World) 
     assert heard[-1][0] == "revoked"
 
 
-def test_reading_up_to_an_end_goes_on_behind_what_there_was_to_hear(world: World) -> None:
+def test_reading_up_to_an_end_goes_on_behind_what_there_was_to_hear(world: FakeInProcess) -> None:
     world.fill(50, partitions=2)
     heard: list[TopicPartition] = []
     with Consumer(world.bootstrap, group="g") as consumer:
@@ -96,7 +96,7 @@ def test_reading_up_to_an_end_goes_on_behind_what_there_was_to_hear(world: World
         assert (len(records), len(heard)) == (70, 2)
 
 
-def test_what_the_program_has_done_is_committed_in_the_background(world: World) -> None:
+def test_what_the_program_has_done_is_committed_in_the_background(world: FakeInProcess) -> None:
     world.fill(100)
     with Consumer(world.bootstrap, group="g", commit_interval_ms=50) as consumer:
         consumer.subscribe("t")
@@ -109,7 +109,7 @@ def test_what_the_program_has_done_is_committed_in_the_background(world: World) 
     assert world.offsets() == {0: 20}
 
 
-def test_leaving_and_coming_back(world: World) -> None:
+def test_leaving_and_coming_back(world: FakeInProcess) -> None:
     world.fill(30)
     with Consumer(world.bootstrap, group="g") as consumer:
         consumer.subscribe("t")
@@ -124,7 +124,9 @@ def test_leaving_and_coming_back(world: World) -> None:
         assert next(consumer.batches(until={("t", 0): 30})).offsets[0] == 11
 
 
-def test_reading_up_to_an_end_notices_between_records_that_the_partition_is_lost(world: World) -> None:
+def test_reading_up_to_an_end_notices_between_records_that_the_partition_is_lost(
+    world: FakeInProcess,
+) -> None:
     world.fill(50)
     with Consumer(world.bootstrap, group="g", max_processing_ms=200) as consumer:
         consumer.subscribe("t")

@@ -103,7 +103,7 @@ class Mended(Replica):
         return answer
 
 
-class World:
+class FakeReplicas:
     """Brokers 1 to 3 have t-0, which broker 1 leads."""
 
     def __init__(self, simulation: Simulation) -> None:
@@ -200,9 +200,9 @@ class World:
         return ElectLeadersResponse(outcomes=outcomes)
 
 
-def in_world(story: Callable[[World], Awaitable[None]]) -> None:
+def in_world(story: Callable[[FakeReplicas], Awaitable[None]]) -> None:
     async def live(simulation: Simulation) -> None:
-        world = World(simulation)
+        world = FakeReplicas(simulation)
         await world.start()
         await story(world)
 
@@ -210,7 +210,7 @@ def in_world(story: Callable[[World], Awaitable[None]]) -> None:
 
 
 def test_equal_replicas_are_identical_from_the_greatest_start_to_the_least_watermark() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.replicas[2] = Replica(log_start=2, content=b"..cdefgh")
         world.replicas[3] = Replica(high_watermark=6, content=b"abcdef")
         (verified,) = await world.admin.verify_replicas(["t"])
@@ -222,7 +222,7 @@ def test_equal_replicas_are_identical_from_the_greatest_start_to_the_least_water
 
 
 def test_replicas_that_agree_at_once_are_not_waited_for() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         began_s = world.clock.monotonic()
         await world.admin.verify_replicas(["t"])
         assert world.clock.monotonic() - began_s < ROUND_WAIT_S
@@ -231,7 +231,7 @@ def test_replicas_that_agree_at_once_are_not_waited_for() -> None:
 
 
 def test_a_topic_that_is_deleted_meanwhile_is_left_out() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.replicas[2] = Replica(error=ReplicaNotAvailableError("not here"), heals=False)
         world.simulation.loop.call_later(ROUND_WAIT_S / 2, world.topics.clear)
         assert await world.admin.verify_replicas(["t"]) == []
@@ -240,7 +240,7 @@ def test_a_topic_that_is_deleted_meanwhile_is_left_out() -> None:
 
 
 def test_a_replica_that_differs_is_named_after_it_was_looked_at_again() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.replicas[2].content = b"abcdXfgh"
         (verified,) = await world.admin.verify_replicas()
         assert not verified.identical and verified.differing == (2,) and not verified.unanswered
@@ -250,7 +250,7 @@ def test_a_replica_that_differs_is_named_after_it_was_looked_at_again() -> None:
 
 
 def test_what_only_moved_meanwhile_is_identical_in_the_end() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.replicas[3].error = OffsetOutOfRangeError("the log begins later now")
         (verified,) = await world.admin.verify_replicas()
         assert verified.identical and not verified.wrong_before
@@ -259,7 +259,7 @@ def test_what_only_moved_meanwhile_is_identical_in_the_end() -> None:
 
 
 def test_a_replica_that_was_wrong_in_an_earlier_look_is_named_when_all_are_identical() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         for wrong in (Replica(error=CorruptLogError("byte 7")), Mended(content=b"abcdXfgh")):
             world.replicas[2] = wrong
             (verified,) = await world.admin.verify_replicas()
@@ -269,7 +269,7 @@ def test_a_replica_that_was_wrong_in_an_earlier_look_is_named_when_all_are_ident
 
 
 def test_a_replica_that_stays_wrong_is_not_one_that_was() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.replicas[2] = Replica(error=CorruptLogError("byte 7"), heals=False)
         world.replicas[3].content = b"abcdXfgh"
         (verified,) = await world.admin.verify_replicas()
@@ -280,7 +280,7 @@ def test_a_replica_that_stays_wrong_is_not_one_that_was() -> None:
 
 @pytest.mark.parametrize("error", [ReplicaNotAvailableError("not here"), OffsetOutOfRangeError("gone")])
 def test_a_broker_without_an_answer_is_neither_equal_nor_different(error: StreamkeepError) -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.replicas[2] = Replica(error=error, heals=False)
         (verified,) = await world.admin.verify_replicas()
         assert not verified.identical and verified.unanswered == (2,) and not verified.differing
@@ -290,7 +290,7 @@ def test_a_broker_without_an_answer_is_neither_equal_nor_different(error: Stream
 
 
 def test_a_replica_that_is_not_in_sync_hides_no_difference_between_the_others() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.in_sync = [1, 2]
         world.replicas[3] = Replica(content=b"", high_watermark=0)
         (verified,) = await world.admin.verify_replicas()
@@ -304,7 +304,7 @@ def test_a_replica_that_is_not_in_sync_hides_no_difference_between_the_others() 
 
 
 def test_a_dead_broker_is_told_and_the_others_are_compared() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.machines[2].kill()
         world.replicas[3].content = b"abcdXfgh"
         (verified,) = await world.admin.verify_replicas()
@@ -315,7 +315,7 @@ def test_a_dead_broker_is_told_and_the_others_are_compared() -> None:
 
 
 def test_a_topic_that_does_not_exist_cannot_be_verified() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         with pytest.raises(UnknownTopicError):
             await world.admin.verify_replicas(["t", "u"])
 
@@ -323,7 +323,7 @@ def test_a_topic_that_does_not_exist_cannot_be_verified() -> None:
 
 
 def test_moves_under_way_are_told_by_partition() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         (move,) = await world.admin.list_reassignments()
         assert (move.topic_partition, move.target, move.adding, move.removing) == (T0, (1, 3), (3,), (2,))
 
@@ -331,7 +331,7 @@ def test_moves_under_way_are_told_by_partition() -> None:
 
 
 def test_sizes_are_told_by_partition_and_broker_and_dead_ones_left_out() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         world.machines[3].kill()
         sizes = await world.admin.replica_sizes()
         assert {broker: each.size_bytes for broker, each in sizes[T0].items()} == {1: 8, 2: 8}
@@ -340,7 +340,7 @@ def test_sizes_are_told_by_partition_and_broker_and_dead_ones_left_out() -> None
 
 
 def test_a_large_plan_is_sent_in_portions() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         replicas = {("t", number): [1, 2] for number in range(MAX_MOVES_PER_REQUEST + 1)}
         outcomes = await world.admin.reassign_partitions(
             replicas, directory_ids={("t", 0): [b"a" * 16, b""]}, validate_only=True
@@ -354,7 +354,7 @@ def test_a_large_plan_is_sent_in_portions() -> None:
 
 
 def test_elections_and_cancelled_moves_of_many_partitions_are_asked_for_in_portions() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         names = [("t", number) for number in range(MAX_MOVES_PER_REQUEST + 1)]
         assert len(await world.admin.elect_leaders(names)) == len(names)
         assert [len(each.partitions) for each in world.elections] == [MAX_MOVES_PER_REQUEST, 1]
@@ -365,7 +365,7 @@ def test_elections_and_cancelled_moves_of_many_partitions_are_asked_for_in_porti
 
 
 def test_who_names_no_partition_asks_once_for_all() -> None:
-    async def story(world: World) -> None:
+    async def story(world: FakeReplicas) -> None:
         await world.admin.elect_leaders(validate_only=True)
         await world.admin.cancel_reassignments()
         (election,), (plan,) = world.elections, world.plans

@@ -18,12 +18,12 @@ from streamkeep_proto.v1.metadata_pb2 import FeatureLevelRecord, MetadataRecord,
 from tests.sim.simulation import Machine
 from tests.unit.broker.clients import item, make_batch
 from tests.unit.broker.coordinator import FakeCoordinator
-from tests.unit.broker.world import COORDINATOR, TOPIC, World, simulated
+from tests.unit.broker.world import COORDINATOR, TOPIC, OneBroker, simulated
 
 BOTH = {"coordinators": f"{COORDINATOR},second:7101"}
 
 
-async def start_second(world: World, name: str = "second") -> tuple[FakeCoordinator, Machine]:
+async def start_second(world: OneBroker, name: str = "second") -> tuple[FakeCoordinator, Machine]:
     """A standby that names the first one."""
     machine = world.simulation.machine(name)
     second = FakeCoordinator(machine.network)
@@ -32,13 +32,13 @@ async def start_second(world: World, name: str = "second") -> tuple[FakeCoordina
     return second, machine
 
 
-def move(world: World, second: FakeCoordinator) -> None:
+def move(world: OneBroker, second: FakeCoordinator) -> None:
     """The second one is active from now on."""
     second.take_over(world.coordinator)
 
 
 @simulated
-async def test_a_broker_follows_to_the_new_active_coordinator_at_once(world: World) -> None:
+async def test_a_broker_follows_to_the_new_active_coordinator_at_once(world: OneBroker) -> None:
     second, _ = await start_second(world)
     await world.start(broker=BOTH)
     index = world.broker.watch.image.index
@@ -51,7 +51,7 @@ async def test_a_broker_follows_to_the_new_active_coordinator_at_once(world: Wor
 
 
 @simulated
-async def test_a_new_address_is_followed_although_nobody_had_listed_it(world: World) -> None:
+async def test_a_new_address_is_followed_although_nobody_had_listed_it(world: OneBroker) -> None:
     second, _ = await start_second(world)
     await world.start()
     move(world, second)
@@ -60,7 +60,7 @@ async def test_a_new_address_is_followed_although_nobody_had_listed_it(world: Wo
 
 
 @simulated
-async def test_a_hung_coordinator_is_left_after_a_second(world: World) -> None:
+async def test_a_hung_coordinator_is_left_after_a_second(world: OneBroker) -> None:
     """The others name it until they have elected another."""
     machine = world.simulation.machine("first")
     first = FakeCoordinator(machine.network)
@@ -76,7 +76,7 @@ async def test_a_hung_coordinator_is_left_after_a_second(world: World) -> None:
 
 
 @simulated
-async def test_a_hung_standby_does_not_hold_up_the_way_to_the_active_one(world: World) -> None:
+async def test_a_hung_standby_does_not_hold_up_the_way_to_the_active_one(world: OneBroker) -> None:
     _, machine = await start_second(world, "hung")
     second, _ = await start_second(world)
     await world.start(broker={"coordinators": f"{COORDINATOR},hung:7101,second:7101"})
@@ -88,7 +88,7 @@ async def test_a_hung_standby_does_not_hold_up_the_way_to_the_active_one(world: 
 
 
 @simulated
-async def test_the_members_of_the_quorum_are_learned_from_the_metadata(world: World) -> None:
+async def test_the_members_of_the_quorum_are_learned_from_the_metadata(world: OneBroker) -> None:
     second, _ = await start_second(world)
     await world.start()
     addresses = (COORDINATOR, "second:7101")
@@ -106,7 +106,7 @@ async def test_the_members_of_the_quorum_are_learned_from_the_metadata(world: Wo
 
 
 @simulated
-async def test_while_nobody_is_active_all_are_tried_again_soon_but_not_in_a_frenzy(world: World) -> None:
+async def test_while_nobody_is_active_all_are_tried_again_soon_but_not_in_a_frenzy(world: OneBroker) -> None:
     second, _ = await start_second(world)
     await world.start(broker=BOTH)
     await world.coordinator.step_down("second:7101")
@@ -118,7 +118,7 @@ async def test_while_nobody_is_active_all_are_tried_again_soon_but_not_in_a_fren
 
 
 @simulated
-async def test_sessions_that_end_as_soon_as_they_begin_are_not_opened_in_a_frenzy(world: World) -> None:
+async def test_sessions_that_end_as_soon_as_they_begin_are_not_opened_in_a_frenzy(world: OneBroker) -> None:
     await world.start()
     world.coordinator.fickle = True
     await world.coordinator.step_down(COORDINATOR)
@@ -129,7 +129,7 @@ async def test_sessions_that_end_as_soon_as_they_begin_are_not_opened_in_a_frenz
 
 
 @simulated
-async def test_coordinators_that_cannot_serve_are_waited_for(world: World) -> None:
+async def test_coordinators_that_cannot_serve_are_waited_for(world: OneBroker) -> None:
     second, third = (await start_second(world))[0], (await start_second(world, "third"))[0]
     world.coordinator.refusal = NotInitializedError("it belongs to no cluster yet")
     second.refusal, third.refusal = NoQuorumError("alone"), RemovedError("by an operator")
@@ -143,7 +143,7 @@ async def test_coordinators_that_cannot_serve_are_waited_for(world: World) -> No
 
 
 @simulated
-async def test_a_coordinator_of_another_cluster_is_passed_over(world: World) -> None:
+async def test_a_coordinator_of_another_cluster_is_passed_over(world: OneBroker) -> None:
     await world.start()
     await world.stop_broker()
     stranger = FakeCoordinator(world.simulation.machine("stranger").network, cluster_id="B" * 22)
@@ -157,7 +157,7 @@ async def test_a_coordinator_of_another_cluster_is_passed_over(world: World) -> 
 
 
 def test_a_coordinator_of_an_older_epoch_is_refused(caplog: pytest.LogCaptureFixture) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneBroker) -> None:
         world.coordinator.cluster_epoch = 2
         second, _ = await start_second(world)
         await world.start(broker=BOTH)
@@ -180,7 +180,7 @@ def test_a_coordinator_of_an_older_epoch_is_refused(caplog: pytest.LogCaptureFix
 
 
 @simulated
-async def test_a_block_of_producer_ids_is_had_in_spite_of_an_election(world: World) -> None:
+async def test_a_block_of_producer_ids_is_had_in_spite_of_an_election(world: OneBroker) -> None:
     second, _ = await start_second(world)
     world.coordinator.allocate_error = NotActiveError("not yet")
     await world.start(broker=BOTH)  # without any in stock
@@ -194,7 +194,7 @@ async def test_a_block_of_producer_ids_is_had_in_spite_of_an_election(world: Wor
 
 
 @simulated
-async def test_without_any_coordinator_records_are_written_and_read(world: World) -> None:
+async def test_without_any_coordinator_records_are_written_and_read(world: OneBroker) -> None:
     await world.start()
     await world.coordinator.stop()
     producer, fetcher = world.producer(), world.fetcher()

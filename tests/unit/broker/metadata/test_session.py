@@ -9,11 +9,11 @@ from streamkeep_common.errors import (
     StaleBrokerEpochError,
 )
 from tests.unit.broker.coordinator import FakeCoordinator
-from tests.unit.broker.world import COORDINATOR, World, simulated
+from tests.unit.broker.world import COORDINATOR, OneBroker, simulated
 
 
 @simulated
-async def test_a_broker_says_who_and_where_it_is(world: World) -> None:
+async def test_a_broker_says_who_and_where_it_is(world: OneBroker) -> None:
     await world.coordinator.start(COORDINATOR)
     await world.start_broker(rack="north")
     (registration,) = world.coordinator.registrations
@@ -27,7 +27,7 @@ async def test_a_broker_says_who_and_where_it_is(world: World) -> None:
 
 
 @simulated
-async def test_a_broker_started_again_is_another_incarnation_of_the_same_cluster(world: World) -> None:
+async def test_a_broker_started_again_is_another_incarnation_of_the_same_cluster(world: OneBroker) -> None:
     await world.start()
     await world.stop_broker()
     await world.start_broker()
@@ -41,7 +41,7 @@ async def test_a_broker_started_again_is_another_incarnation_of_the_same_cluster
 
 
 @simulated
-async def test_a_broken_session_is_opened_again_by_the_same_incarnation(world: World) -> None:
+async def test_a_broken_session_is_opened_again_by_the_same_incarnation(world: OneBroker) -> None:
     await world.start()
     await world.coordinator.stop()
     await world.client.clock.sleep(1)
@@ -52,14 +52,14 @@ async def test_a_broken_session_is_opened_again_by_the_same_incarnation(world: W
 
 
 @simulated
-async def test_a_coordinator_that_falls_silent_is_left(world: World) -> None:
+async def test_a_coordinator_that_falls_silent_is_left(world: OneBroker) -> None:
     await world.start()
     world.coordinator.silent = True
     await world.until(lambda: len(world.coordinator.registrations) == 2, within_s=3)
 
 
 @simulated
-async def test_the_active_coordinator_is_found_by_trying_and_by_hints(world: World) -> None:
+async def test_the_active_coordinator_is_found_by_trying_and_by_hints(world: OneBroker) -> None:
     passive = FakeCoordinator(world.simulation.machine("passive").network)
     passive.refusal = NotActiveError("not me", active_address=COORDINATOR)
     await passive.start("passive:7101")
@@ -69,7 +69,7 @@ async def test_the_active_coordinator_is_found_by_trying_and_by_hints(world: Wor
 
 
 @simulated
-async def test_an_id_that_another_process_holds_is_waited_for_and_then_given_up(world: World) -> None:
+async def test_an_id_that_another_process_holds_is_waited_for_and_then_given_up(world: OneBroker) -> None:
     await world.coordinator.start(COORDINATOR)
     world.coordinator.refusal = BrokerIdInUseError("broker 1 is live at elsewhere:7201")
     starting = world.client.spawn(world.start_broker())
@@ -81,7 +81,7 @@ async def test_an_id_that_another_process_holds_is_waited_for_and_then_given_up(
 
 
 @simulated
-async def test_a_session_that_ends_in_time_lets_the_newcomer_in(world: World) -> None:
+async def test_a_session_that_ends_in_time_lets_the_newcomer_in(world: OneBroker) -> None:
     await world.coordinator.start(COORDINATOR)
     world.coordinator.refusal = BrokerIdInUseError("the old session is still open")
     starting = world.client.spawn(world.start_broker())
@@ -92,7 +92,7 @@ async def test_a_session_that_ends_in_time_lets_the_newcomer_in(world: World) ->
 
 
 @simulated
-async def test_so_does_one_that_ends_in_time_after_a_long_search_for_a_coordinator(world: World) -> None:
+async def test_so_does_one_that_ends_in_time_after_a_long_search_for_a_coordinator(world: OneBroker) -> None:
     starting = world.client.spawn(world.start_broker())
     await world.client.clock.sleep(10)
     world.coordinator.refusal = BrokerIdInUseError("the old session is still open")
@@ -104,7 +104,7 @@ async def test_so_does_one_that_ends_in_time_after_a_long_search_for_a_coordinat
 
 
 @simulated
-async def test_a_newer_incarnation_ends_this_one(world: World) -> None:
+async def test_a_newer_incarnation_ends_this_one(world: OneBroker) -> None:
     await world.start()
     world.coordinator.refusal = StaleBrokerEpochError("broker 1 registered again")
     await world.coordinator.stop()
@@ -114,7 +114,7 @@ async def test_a_newer_incarnation_ends_this_one(world: World) -> None:
 
 
 @simulated
-async def test_a_broker_with_another_clusters_directory_ends_with_a_clear_sentence(world: World) -> None:
+async def test_a_broker_with_another_clusters_directory_ends_with_a_clear_sentence(world: OneBroker) -> None:
     await world.start()
     await world.stop_broker()
     await world.coordinator.stop()
@@ -130,7 +130,7 @@ async def test_a_broker_with_another_clusters_directory_ends_with_a_clear_senten
 
 
 @simulated
-async def test_a_stopping_broker_asks_first_and_does_not_wait_long_for_an_answer(world: World) -> None:
+async def test_a_stopping_broker_asks_first_and_does_not_wait_long_for_an_answer(world: OneBroker) -> None:
     await world.start()
     world.coordinator.may_shut_down = False
     before = world.client.clock.monotonic()

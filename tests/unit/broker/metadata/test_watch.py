@@ -14,7 +14,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
 )
 from tests.unit.broker.clients import item, make_batch
 from tests.unit.broker.coordinator import FakeCoordinator
-from tests.unit.broker.world import COORDINATOR, DATA, TOPIC, World, simulated
+from tests.unit.broker.world import COORDINATOR, DATA, TOPIC, OneBroker, simulated
 
 FEATURE_LEVEL_2 = MetadataRecord(feature_level=FeatureLevelRecord(level=2))
 
@@ -24,12 +24,12 @@ def quorum_of_epoch(cluster_epoch: int) -> MetadataRecord:
     return MetadataRecord(quorum=QuorumRecord(cluster_epoch=cluster_epoch, members=[member]))
 
 
-def directories(world: World) -> list[str]:
+def directories(world: OneBroker) -> list[str]:
     return [name for name in world.disk.list_directory(DATA) if name.startswith("flights")]
 
 
 @simulated
-async def test_the_watch_resumes_where_it_was(world: World) -> None:
+async def test_the_watch_resumes_where_it_was(world: OneBroker) -> None:
     await world.start()
     await world.coordinator.stop()
     world.create_topic(b"made-while-away!", "other")
@@ -40,7 +40,7 @@ async def test_the_watch_resumes_where_it_was(world: World) -> None:
 
 
 @simulated
-async def test_a_snapshot_stands_for_all_entries_before_it(world: World) -> None:
+async def test_a_snapshot_stands_for_all_entries_before_it(world: OneBroker) -> None:
     await world.start(partitions=3)
     world.kill_broker()
     world.coordinator.snapshot_first = True
@@ -50,7 +50,7 @@ async def test_a_snapshot_stands_for_all_entries_before_it(world: World) -> None
 
 
 @simulated
-async def test_settings_change_while_the_partition_is_used(world: World) -> None:
+async def test_settings_change_while_the_partition_is_used(world: OneBroker) -> None:
     await world.start()
     world.coordinator.change_setting(TOPIC, "max_batch_bytes", "1024")
     (partition,) = world.broker.partitions
@@ -60,7 +60,7 @@ async def test_settings_change_while_the_partition_is_used(world: World) -> None
 
 
 @simulated
-async def test_a_deleted_topic_is_served_no_more_and_its_files_go_later(world: World) -> None:
+async def test_a_deleted_topic_is_served_no_more_and_its_files_go_later(world: OneBroker) -> None:
     await world.start()
     await world.producer().produce(item(TOPIC, make_batch([b"a"])))
     world.coordinator.remove_topic(TOPIC)
@@ -73,7 +73,7 @@ async def test_a_deleted_topic_is_served_no_more_and_its_files_go_later(world: W
 
 
 @simulated
-async def test_a_topic_made_again_under_its_name_is_another_topic(world: World) -> None:
+async def test_a_topic_made_again_under_its_name_is_another_topic(world: OneBroker) -> None:
     await world.start()
     await world.producer().produce(item(TOPIC, make_batch([b"old"])))
     world.coordinator.remove_topic(TOPIC)
@@ -87,7 +87,7 @@ async def test_a_topic_made_again_under_its_name_is_another_topic(world: World) 
 
 
 @simulated
-async def test_a_topic_deleted_while_the_broker_was_down_goes_when_it_is_back(world: World) -> None:
+async def test_a_topic_deleted_while_the_broker_was_down_goes_when_it_is_back(world: OneBroker) -> None:
     await world.start()
     await world.stop_broker()
     world.coordinator.remove_topic(TOPIC)
@@ -96,7 +96,7 @@ async def test_a_topic_deleted_while_the_broker_was_down_goes_when_it_is_back(wo
 
 
 @simulated
-async def test_a_snapshot_that_lacks_a_topic_never_deletes_its_data(world: World) -> None:
+async def test_a_snapshot_that_lacks_a_topic_never_deletes_its_data(world: OneBroker) -> None:
     """NATS #7556: a damaged snapshot made live streams look like orphans."""
     await world.start()
     await world.producer().produce(item(TOPIC, make_batch([b"precious"])))
@@ -112,7 +112,7 @@ async def test_a_snapshot_that_lacks_a_topic_never_deletes_its_data(world: World
 
 
 @simulated
-async def test_an_image_never_goes_back(world: World) -> None:
+async def test_an_image_never_goes_back(world: OneBroker) -> None:
     await world.start()
     index = world.broker.watch.image.index
     await world.coordinator.stop()
@@ -125,7 +125,7 @@ async def test_an_image_never_goes_back(world: World) -> None:
 
 
 @simulated
-async def test_only_a_recovery_by_force_may_shorten_the_log(world: World) -> None:
+async def test_only_a_recovery_by_force_may_shorten_the_log(world: OneBroker) -> None:
     await world.start()
     world.coordinator.commit(FEATURE_LEVEL_2, quorum_of_epoch(1))
     for number in range(20):
@@ -145,7 +145,7 @@ async def test_only_a_recovery_by_force_may_shorten_the_log(world: World) -> Non
 
 
 @simulated
-async def test_another_clusters_metadata_is_refused(world: World) -> None:
+async def test_another_clusters_metadata_is_refused(world: OneBroker) -> None:
     await world.start()
     await world.coordinator.stop()
     stranger = FakeCoordinator(world.simulation.machine("coordinator").network, cluster_id="B" * 22)
@@ -156,7 +156,7 @@ async def test_another_clusters_metadata_is_refused(world: World) -> None:
 
 
 @simulated
-async def test_metadata_that_contradicts_itself_ends_the_process(world: World) -> None:
+async def test_metadata_that_contradicts_itself_ends_the_process(world: OneBroker) -> None:
     await world.start()
     twice = MetadataRecord(topic=TopicRecord(topic_id=TOPIC, name="flights"))
     world.coordinator.entries.append(MetadataEntry(index=world.coordinator.image.index + 1, records=[twice]))

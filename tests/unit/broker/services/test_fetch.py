@@ -9,7 +9,7 @@ from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import FetchRequest, FetchStart
 from streamkeep_proto.v1.records_pb2 import LogSegment
 from tests.unit.broker.clients import MIB, Producer, item, make_batch
-from tests.unit.broker.world import DATA, TOPIC, World, simulated
+from tests.unit.broker.world import DATA, TOPIC, OneBroker, simulated
 
 
 async def fill(
@@ -25,7 +25,7 @@ async def fill(
 
 
 @simulated
-async def test_records_come_back_as_they_were_sent_and_new_ones_are_pushed(world: World) -> None:
+async def test_records_come_back_as_they_were_sent_and_new_ones_are_pushed(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     values = await fill(producer, 5)
@@ -36,7 +36,7 @@ async def test_records_come_back_as_they_were_sent_and_new_ones_are_pushed(world
 
 
 @simulated
-async def test_a_response_carries_the_file_as_it_stands(world: World) -> None:
+async def test_a_response_carries_the_file_as_it_stands(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await fill(producer, 4)
@@ -48,7 +48,7 @@ async def test_a_response_carries_the_file_as_it_stands(world: World) -> None:
 
 
 @simulated
-async def test_reading_begins_at_the_offset_asked_for_or_in_the_batch_around_it(world: World) -> None:
+async def test_reading_begins_at_the_offset_asked_for_or_in_the_batch_around_it(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await producer.produce(item(TOPIC, make_batch([b"a", b"b"])))
@@ -58,7 +58,7 @@ async def test_reading_begins_at_the_offset_asked_for_or_in_the_batch_around_it(
 
 
 @simulated
-async def test_nothing_above_the_high_watermark_is_shown(world: World) -> None:
+async def test_nothing_above_the_high_watermark_is_shown(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     producer, fetcher = world.producer(), world.fetcher()
     await fill(producer, 1)
@@ -74,7 +74,7 @@ async def test_nothing_above_the_high_watermark_is_shown(world: World) -> None:
 
 
 @simulated
-async def test_credit_bounds_what_is_sent_and_one_batch_may_overdraw(world: World) -> None:
+async def test_credit_bounds_what_is_sent_and_one_batch_may_overdraw(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await fill(producer, 6, size=1000)
@@ -89,7 +89,7 @@ async def test_credit_bounds_what_is_sent_and_one_batch_may_overdraw(world: Worl
 
 
 @simulated
-async def test_a_batch_larger_than_the_credit_and_a_message_is_sent_whole(world: World) -> None:
+async def test_a_batch_larger_than_the_credit_and_a_message_is_sent_whole(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await fill(producer, 1, size=3 * MIB)
@@ -98,7 +98,7 @@ async def test_a_batch_larger_than_the_credit_and_a_message_is_sent_whole(world:
 
 
 @simulated
-async def test_many_small_partitions_share_a_response(world: World) -> None:
+async def test_many_small_partitions_share_a_response(world: OneBroker) -> None:
     await world.start(partitions=50)
     producer, fetcher = world.producer(), world.fetcher()
     for partition in range(50):
@@ -117,7 +117,7 @@ async def test_many_small_partitions_share_a_response(world: World) -> None:
 
 
 @simulated
-async def test_a_long_partition_does_not_keep_a_short_one_waiting(world: World) -> None:
+async def test_a_long_partition_does_not_keep_a_short_one_waiting(world: OneBroker) -> None:
     await world.start(partitions=2)
     producer, fetcher = world.producer(), world.fetcher()
     await fill(producer, 12, size=500_000)
@@ -132,7 +132,7 @@ async def test_a_long_partition_does_not_keep_a_short_one_waiting(world: World) 
 
 
 @simulated
-async def test_a_reader_that_does_not_read_holds_up_no_other(world: World) -> None:
+async def test_a_reader_that_does_not_read_holds_up_no_other(world: OneBroker) -> None:
     await world.start()
     producer, slow, quick = world.producer(), world.fetcher(), world.fetcher()
     await slow.start(TOPIC, credit=100 * MIB)
@@ -144,7 +144,7 @@ async def test_a_reader_that_does_not_read_holds_up_no_other(world: World) -> No
 
 
 @simulated
-async def test_partitions_are_added_and_removed_while_the_stream_runs(world: World) -> None:
+async def test_partitions_are_added_and_removed_while_the_stream_runs(world: OneBroker) -> None:
     await world.start(partitions=2)
     producer, fetcher = world.producer(), world.fetcher()
     await fetcher.start(TOPIC, subscription=1)
@@ -160,7 +160,7 @@ async def test_partitions_are_added_and_removed_while_the_stream_runs(world: Wor
 
 
 @simulated
-async def test_an_offset_outside_the_log_is_an_error_and_never_skipped(world: World) -> None:
+async def test_an_offset_outside_the_log_is_an_error_and_never_skipped(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await fill(producer, 5)
@@ -176,7 +176,7 @@ async def test_an_offset_outside_the_log_is_an_error_and_never_skipped(world: Wo
 
 
 @simulated
-async def test_a_reader_overtaken_by_deletion_is_told(world: World) -> None:
+async def test_a_reader_overtaken_by_deletion_is_told(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await fill(producer, 5)
@@ -189,7 +189,7 @@ async def test_a_reader_overtaken_by_deletion_is_told(world: World) -> None:
 
 
 @simulated
-async def test_what_cannot_be_read_here_is_refused_with_its_reason(world: World) -> None:
+async def test_what_cannot_be_read_here_is_refused_with_its_reason(world: OneBroker) -> None:
     await world.start(partitions=2)
     world.coordinator.change_leader(TOPIC, 1, leader=0)
     await world.hosted(1)
@@ -210,7 +210,7 @@ async def test_what_cannot_be_read_here_is_refused_with_its_reason(world: World)
 
 
 @simulated
-async def test_a_reader_of_records_that_were_lost_is_told_so(world: World) -> None:
+async def test_a_reader_of_records_that_were_lost_is_told_so(world: OneBroker) -> None:
     """KIP-320: with durability `os` a power cut may take what was read; others may take its place."""
     await world.start(durability="os", broker={"checkpoint_ms": "3600000"})
     await fill(world.producer(), 5)
@@ -233,7 +233,7 @@ async def test_a_reader_of_records_that_were_lost_is_told_so(world: World) -> No
 
 
 @simulated
-async def test_a_corrupt_frame_is_named_with_file_and_byte(world: World) -> None:
+async def test_a_corrupt_frame_is_named_with_file_and_byte(world: OneBroker) -> None:
     await world.start()
     await fill(world.producer(), 5, size=100)
     (log,) = world.broker.logs
@@ -249,7 +249,7 @@ async def test_a_corrupt_frame_is_named_with_file_and_byte(world: World) -> None
 
 
 @simulated
-async def test_the_first_response_tells_the_watermark_of_an_empty_partition(world: World) -> None:
+async def test_the_first_response_tells_the_watermark_of_an_empty_partition(world: OneBroker) -> None:
     await world.start()
     fetcher = world.fetcher()
     await fetcher.start(TOPIC)
@@ -261,7 +261,7 @@ async def test_the_first_response_tells_the_watermark_of_an_empty_partition(worl
 
 
 @simulated
-async def test_watermarks_that_move_without_credit_are_told_together(world: World) -> None:
+async def test_watermarks_that_move_without_credit_are_told_together(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await fetcher.start(TOPIC, credit=0)
@@ -273,7 +273,7 @@ async def test_watermarks_that_move_without_credit_are_told_together(world: Worl
 
 
 @simulated
-async def test_an_idle_stream_says_something_every_half_second(world: World) -> None:
+async def test_an_idle_stream_says_something_every_half_second(world: OneBroker) -> None:
     await world.start()
     fetcher = world.fetcher()
     for _ in range(5):
@@ -283,7 +283,7 @@ async def test_an_idle_stream_says_something_every_half_second(world: World) -> 
 
 
 @simulated
-async def test_deleting_the_topic_ends_its_subscriptions_and_no_other(world: World) -> None:
+async def test_deleting_the_topic_ends_its_subscriptions_and_no_other(world: OneBroker) -> None:
     await world.start()
     other = b"another-topic-id"
     world.create_topic(other, "other")
@@ -299,7 +299,7 @@ async def test_deleting_the_topic_ends_its_subscriptions_and_no_other(world: Wor
 
 
 @simulated
-async def test_a_number_used_twice_ends_the_stream(world: World) -> None:
+async def test_a_number_used_twice_ends_the_stream(world: OneBroker) -> None:
     await world.start()
     fetcher = world.fetcher()
     await fetcher.start(TOPIC, subscription=1)
@@ -311,7 +311,7 @@ async def test_a_number_used_twice_ends_the_stream(world: World) -> None:
 
 
 @simulated
-async def test_truncated_protobuf_ends_its_stream_and_no_other(world: World) -> None:
+async def test_truncated_protobuf_ends_its_stream_and_no_other(world: OneBroker) -> None:
     await world.start()
     other, broken = world.fetcher(), world.fetcher()
     await other.start(TOPIC)
@@ -325,7 +325,7 @@ async def test_truncated_protobuf_ends_its_stream_and_no_other(world: World) -> 
 
 
 @simulated
-async def test_after_a_half_close_what_is_there_is_sent_and_the_stream_ends(world: World) -> None:
+async def test_after_a_half_close_what_is_there_is_sent_and_the_stream_ends(world: OneBroker) -> None:
     await world.start()
     values = await fill(world.producer(), 3)
     fetcher = world.fetcher()
@@ -337,7 +337,7 @@ async def test_after_a_half_close_what_is_there_is_sent_and_the_stream_ends(worl
 
 
 @simulated
-async def test_readers_that_went_away_leave_nothing_behind(world: World) -> None:
+async def test_readers_that_went_away_leave_nothing_behind(world: OneBroker) -> None:
     await world.start()
     fetcher = world.fetcher()
     await fetcher.start(TOPIC)
@@ -349,7 +349,7 @@ async def test_readers_that_went_away_leave_nothing_behind(world: World) -> None
 
 
 @simulated
-async def test_a_broken_disk_ends_the_subscription_with_its_reason(world: World) -> None:
+async def test_a_broken_disk_ends_the_subscription_with_its_reason(world: OneBroker) -> None:
     await world.start()
     await fill(world.producer(), 3)
     world.disk.cached = False

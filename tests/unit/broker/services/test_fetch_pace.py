@@ -9,7 +9,7 @@ from streamkeep_broker.services.fetch import STARTS_AT_ONCE
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import FetchRequest, FetchStart
 from tests.unit.broker.clients import MIB, Fetcher, item, make_batch
-from tests.unit.broker.world import TOPIC, World, simulated
+from tests.unit.broker.world import TOPIC, OneBroker, simulated
 
 
 async def start_all(fetcher: Fetcher, partitions: int) -> None:
@@ -20,14 +20,14 @@ async def start_all(fetcher: Fetcher, partitions: int) -> None:
     await fetcher.stream.send(FetchRequest(start=starts))
 
 
-async def seconds_until_heard(world: World, fetcher: Fetcher) -> float:
+async def seconds_until_heard(world: OneBroker, fetcher: Fetcher) -> float:
     before = world.client.clock.monotonic()
     assert await fetcher.receive() is not None
     return world.client.clock.monotonic() - before
 
 
 @simulated
-async def test_a_client_that_gives_credit_all_the_time_hears_something_all_the_same(world: World) -> None:
+async def test_a_client_that_gives_credit_all_the_time_hears_something_all_the_same(world: OneBroker) -> None:
     await world.start()
     fetcher = world.fetcher()
     await fetcher.start(TOPIC)
@@ -44,7 +44,7 @@ async def test_a_client_that_gives_credit_all_the_time_hears_something_all_the_s
 
 
 @simulated
-async def test_what_is_read_from_many_partitions_on_a_slow_disk_comes_bit_by_bit(world: World) -> None:
+async def test_what_is_read_from_many_partitions_on_a_slow_disk_comes_bit_by_bit(world: OneBroker) -> None:
     await world.start(partitions=200)
     for partition in range(200):
         batch = make_batch([b"a"], producer_id=partition + 1)
@@ -58,7 +58,7 @@ async def test_what_is_read_from_many_partitions_on_a_slow_disk_comes_bit_by_bit
 
 
 @simulated
-async def test_many_partitions_are_subscribed_to_in_turns(world: World) -> None:
+async def test_many_partitions_are_subscribed_to_in_turns(world: OneBroker) -> None:
     await world.start(partitions=200)
     partitions, counts = list(world.broker.partitions), [0]
 
@@ -72,7 +72,7 @@ async def test_many_partitions_are_subscribed_to_in_turns(world: World) -> None:
 
 
 @simulated
-async def test_who_has_half_closed_is_told_of_what_cannot_be_read(world: World) -> None:
+async def test_who_has_half_closed_is_told_of_what_cannot_be_read(world: OneBroker) -> None:
     await world.start()
     await world.producer().produce(item(TOPIC, make_batch([b"a"])))
     (log,) = world.broker.logs

@@ -6,11 +6,11 @@ import pytest
 
 from streamkeep_proto.v1 import errors_pb2
 from tests.unit.broker.clients import item, make_batch
-from tests.unit.broker.world import TOPIC, World, simulated
+from tests.unit.broker.world import TOPIC, OneBroker, simulated
 
 
 @simulated
-async def test_a_batch_sent_twice_is_stored_once_and_answered_alike(world: World) -> None:
+async def test_a_batch_sent_twice_is_stored_once_and_answered_alike(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     batch = make_batch([b"a", b"b"])
@@ -22,7 +22,7 @@ async def test_a_batch_sent_twice_is_stored_once_and_answered_alike(world: World
 
 
 @simulated
-async def test_a_duplicate_is_not_answered_before_the_original_is_safe(world: World) -> None:
+async def test_a_duplicate_is_not_answered_before_the_original_is_safe(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     first, second = world.producer(), world.producer()
     world.machine.workers.stall()
@@ -37,7 +37,7 @@ async def test_a_duplicate_is_not_answered_before_the_original_is_safe(world: Wo
 
 
 @simulated
-async def test_a_gap_an_old_epoch_and_an_unknown_producer_are_refused(world: World) -> None:
+async def test_a_gap_an_old_epoch_and_an_unknown_producer_are_refused(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     await producer.produce(item(TOPIC, make_batch([b"a"], producer_epoch=1)))
@@ -59,7 +59,7 @@ async def test_a_gap_an_old_epoch_and_an_unknown_producer_are_refused(world: Wor
 @pytest.mark.parametrize("end", ["stop_broker", "kill_broker", "cut_power"])
 def test_a_duplicate_is_known_after_a_restart(end: str) -> None:
     @simulated
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneBroker) -> None:
         await world.start()
         batches = [make_batch([b"a"], sequence=number) for number in range(3)]
         for batch in batches:

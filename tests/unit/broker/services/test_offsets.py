@@ -31,16 +31,16 @@ from streamkeep_proto.v1.broker_pb2 import (
     ListOffsetsRequest,
 )
 from tests.unit.broker.clients import NOW_MS, item, make_batch
-from tests.unit.broker.world import TOPIC, World, simulated
+from tests.unit.broker.world import TOPIC, OneBroker, simulated
 
 
-async def list_offset(world: World, position: int, **fields: int | bytes) -> ListedOffset:
+async def list_offset(world: OneBroker, position: int, **fields: int | bytes) -> ListedOffset:
     asked = ListOffsetsPartition(**({"topic_id": TOPIC, "position": position} | fields))
     response = await world.channel().call(LIST_OFFSETS, ListOffsetsRequest(partitions=[asked]), timeout_s=5)
     return response.offsets[0]
 
 
-async def delete(world: World, before_offset: int, *, topic_id: bytes = TOPIC) -> DeletedRecords:
+async def delete(world: OneBroker, before_offset: int, *, topic_id: bytes = TOPIC) -> DeletedRecords:
     asked = DeleteRecordsPartition(topic_id=topic_id, before_offset=before_offset)
     response = await world.channel().call(
         DELETE_RECORDS, DeleteRecordsRequest(partitions=[asked]), timeout_s=5
@@ -48,14 +48,14 @@ async def delete(world: World, before_offset: int, *, topic_id: bytes = TOPIC) -
     return response.partitions[0]
 
 
-async def produce_at(world: World, *timestamps_ms: int) -> None:
+async def produce_at(world: OneBroker, *timestamps_ms: int) -> None:
     producer = world.producer()
     for number, timestamp_ms in enumerate(timestamps_ms):
         await producer.produce(item(TOPIC, make_batch([b"x"], sequence=number, timestamp_ms=timestamp_ms)))
 
 
 @simulated
-async def test_first_last_by_time_and_greatest_time_are_found(world: World) -> None:
+async def test_first_last_by_time_and_greatest_time_are_found(world: OneBroker) -> None:
     await world.start()
     await produce_at(world, NOW_MS + 10, NOW_MS + 30, NOW_MS + 20)
     assert (await list_offset(world, EARLIEST)).offset == 0
@@ -67,7 +67,7 @@ async def test_first_last_by_time_and_greatest_time_are_found(world: World) -> N
 
 
 @simulated
-async def test_an_empty_partition_begins_and_ends_at_zero(world: World) -> None:
+async def test_an_empty_partition_begins_and_ends_at_zero(world: OneBroker) -> None:
     await world.start()
     assert (await list_offset(world, EARLIEST)).offset == 0
     assert (await list_offset(world, LATEST)).offset == 0
@@ -75,7 +75,7 @@ async def test_an_empty_partition_begins_and_ends_at_zero(world: World) -> None:
 
 
 @simulated
-async def test_each_item_has_its_own_outcome(world: World) -> None:
+async def test_each_item_has_its_own_outcome(world: OneBroker) -> None:
     await world.start()
     assert (await list_offset(world, LATEST, topic_id=b"?" * 16)).error.code == errors_pb2.UNKNOWN_TOPIC
     assert (await list_offset(world, LATEST, partition=4)).error.code == errors_pb2.UNKNOWN_PARTITION
@@ -84,7 +84,7 @@ async def test_each_item_has_its_own_outcome(world: World) -> None:
 
 
 @simulated
-async def test_a_new_leader_says_the_last_offset_only_when_it_knows(world: World) -> None:
+async def test_a_new_leader_says_the_last_offset_only_when_it_knows(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     world.machine.workers.stall()
     await world.producer().send(item(TOPIC, make_batch([b"unsafe"])))
@@ -99,7 +99,7 @@ async def test_a_new_leader_says_the_last_offset_only_when_it_knows(world: World
 
 
 @simulated
-async def test_deleted_records_are_gone_at_once_and_stay_gone(world: World) -> None:
+async def test_deleted_records_are_gone_at_once_and_stay_gone(world: OneBroker) -> None:
     await world.start()
     await produce_at(world, *[NOW_MS] * 6)
     assert (await delete(world, 4)).log_start_offset == 4
@@ -113,7 +113,7 @@ async def test_deleted_records_are_gone_at_once_and_stay_gone(world: World) -> N
 
 
 @simulated
-async def test_records_past_the_high_watermark_cannot_be_deleted(world: World) -> None:
+async def test_records_past_the_high_watermark_cannot_be_deleted(world: OneBroker) -> None:
     await world.start()
     await produce_at(world, NOW_MS)
     assert (await delete(world, 2)).error.code == errors_pb2.OFFSET_OUT_OF_RANGE
@@ -122,7 +122,7 @@ async def test_records_past_the_high_watermark_cannot_be_deleted(world: World) -
 
 
 @simulated
-async def test_too_many_partitions_in_a_request_are_refused(world: World) -> None:
+async def test_too_many_partitions_in_a_request_are_refused(world: OneBroker) -> None:
     await world.start()
     request = ListOffsetsRequest(partitions=[ListOffsetsPartition()] * 10_001)
     with pytest.raises(RpcError, match="at most 10000") as error:
@@ -131,7 +131,7 @@ async def test_too_many_partitions_in_a_request_are_refused(world: World) -> Non
 
 
 @simulated
-async def test_producer_ids_are_never_given_twice_and_come_in_blocks(world: World) -> None:
+async def test_producer_ids_are_never_given_twice_and_come_in_blocks(world: OneBroker) -> None:
     await world.start()
     channel = world.channel()
     ids = [
@@ -145,7 +145,7 @@ async def test_producer_ids_are_never_given_twice_and_come_in_blocks(world: Worl
 
 
 @simulated
-async def test_without_a_coordinator_new_producers_get_the_ids_that_are_in_stock(world: World) -> None:
+async def test_without_a_coordinator_new_producers_get_the_ids_that_are_in_stock(world: OneBroker) -> None:
     await world.start()
     await world.client.clock.sleep(0.1)
     await world.coordinator.stop()
@@ -153,14 +153,14 @@ async def test_without_a_coordinator_new_producers_get_the_ids_that_are_in_stock
     await use_up_the_stock(world)
 
 
-async def use_up_the_stock(world: World) -> None:
+async def use_up_the_stock(world: OneBroker) -> None:
     for producer_id in (1, 2, 3):
         response = await world.channel().call(INIT_PRODUCER, InitProducerRequest(), timeout_s=5)
         assert response.producer_id == producer_id
 
 
 @simulated
-async def test_after_these_none_is_given_and_the_reason_is_said(world: World) -> None:
+async def test_after_these_none_is_given_and_the_reason_is_said(world: OneBroker) -> None:
     await world.start()
     await use_up_the_stock(world)
     world.coordinator.allocate_error = NotActiveError("ask another")
@@ -173,7 +173,7 @@ async def test_after_these_none_is_given_and_the_reason_is_said(world: World) ->
 
 
 @simulated
-async def test_log_directories_are_described_with_what_lies_in_them(world: World) -> None:
+async def test_log_directories_are_described_with_what_lies_in_them(world: OneBroker) -> None:
     await world.start(partitions=3, broker={"data_dirs": "/one,/two"})
     await world.producer().produce(item(TOPIC, make_batch([b"a"]), partition=1))
     response = await world.channel().call(DESCRIBE_LOG_DIRS, DescribeLogDirsRequest(), timeout_s=5)
@@ -187,7 +187,7 @@ async def test_log_directories_are_described_with_what_lies_in_them(world: World
 
 
 @simulated
-async def test_a_partition_tells_who_has_written_to_it_and_who_did_so_last(world: World) -> None:
+async def test_a_partition_tells_who_has_written_to_it_and_who_did_so_last(world: OneBroker) -> None:
     await world.start()
     first, second = world.producer(), world.producer()
     await first.produce(item(TOPIC, make_batch([b"a"], producer_id=7)))

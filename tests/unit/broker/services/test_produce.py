@@ -14,11 +14,11 @@ from streamkeep_proto.v1.broker_pb2 import PartitionBatch, ProduceRequest
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 from tests.clock import ManualClock
 from tests.unit.broker.clients import item, make_batch
-from tests.unit.broker.world import OTHER_TOPIC, TOPIC, World, simulated
+from tests.unit.broker.world import OTHER_TOPIC, TOPIC, OneBroker, simulated
 
 
 @simulated
-async def test_a_batch_is_acknowledged_with_its_offset_and_time(world: World) -> None:
+async def test_a_batch_is_acknowledged_with_its_offset_and_time(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     (first,) = await producer.produce(item(TOPIC, make_batch([b"a", b"b"])))
@@ -29,7 +29,7 @@ async def test_a_batch_is_acknowledged_with_its_offset_and_time(world: World) ->
 
 
 @simulated
-async def test_what_is_acknowledged_is_on_the_disk(world: World) -> None:
+async def test_what_is_acknowledged_is_on_the_disk(world: OneBroker) -> None:
     await world.start()
     await world.producer().produce(item(TOPIC, make_batch([b"a"])))
     world.cut_power()
@@ -41,7 +41,7 @@ async def test_what_is_acknowledged_is_on_the_disk(world: World) -> None:
 
 
 @simulated
-async def test_with_durability_os_nobody_waits_for_the_disk(world: World) -> None:
+async def test_with_durability_os_nobody_waits_for_the_disk(world: OneBroker) -> None:
     await world.start(durability="os")
     world.machine.workers.stall()
     (result,) = await world.producer().produce(item(TOPIC, make_batch([b"a"])))
@@ -49,7 +49,7 @@ async def test_with_durability_os_nobody_waits_for_the_disk(world: World) -> Non
 
 
 @simulated
-async def test_with_durability_fsync_nothing_is_acknowledged_before_the_flush(world: World) -> None:
+async def test_with_durability_fsync_nothing_is_acknowledged_before_the_flush(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     producer = world.producer()
     world.machine.workers.stall()
@@ -63,7 +63,7 @@ async def test_with_durability_fsync_nothing_is_acknowledged_before_the_flush(wo
 
 
 @simulated
-async def test_a_request_carries_several_partitions_and_each_has_its_own_outcome(world: World) -> None:
+async def test_a_request_carries_several_partitions_and_each_has_its_own_outcome(world: OneBroker) -> None:
     await world.start(partitions=3)
     results = await world.producer().produce(
         item(TOPIC, make_batch([b"a"]), partition=2),
@@ -85,7 +85,7 @@ async def test_a_request_carries_several_partitions_and_each_has_its_own_outcome
 
 
 @simulated
-async def test_answers_of_one_partition_come_in_the_order_of_its_batches(world: World) -> None:
+async def test_answers_of_one_partition_come_in_the_order_of_its_batches(world: OneBroker) -> None:
     await world.start(partitions=2)
     producer = world.producer()
     first = make_batch([b"0"])
@@ -98,7 +98,7 @@ async def test_answers_of_one_partition_come_in_the_order_of_its_batches(world: 
 
 
 @simulated
-async def test_a_partition_that_waits_holds_up_no_other(world: World) -> None:
+async def test_a_partition_that_waits_holds_up_no_other(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     other = b"in-memory-topic!"
     world.create_topic(other, "quick", durability="os")
@@ -115,7 +115,7 @@ async def test_a_partition_that_waits_holds_up_no_other(world: World) -> None:
 
 
 @simulated
-async def test_others_get_a_turn_between_batches_that_take_long(world: World) -> None:
+async def test_others_get_a_turn_between_batches_that_take_long(world: OneBroker) -> None:
     await world.start(partitions=5)
     producer = world.producer()
     loop = world.simulation.loop
@@ -134,7 +134,7 @@ async def test_others_get_a_turn_between_batches_that_take_long(world: World) ->
 
 
 @simulated
-async def test_an_idle_stream_says_something_every_half_second(world: World) -> None:
+async def test_an_idle_stream_says_something_every_half_second(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     for _ in range(5):
@@ -145,7 +145,7 @@ async def test_an_idle_stream_says_something_every_half_second(world: World) -> 
 
 
 @simulated
-async def test_a_half_closed_stream_ends_when_everything_is_answered(world: World) -> None:
+async def test_a_half_closed_stream_ends_when_everything_is_answered(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     for number in range(5):
@@ -157,7 +157,7 @@ async def test_a_half_closed_stream_ends_when_everything_is_answered(world: Worl
 
 
 @simulated
-async def test_a_clock_that_goes_back_disturbs_nobody(world: World) -> None:
+async def test_a_clock_that_goes_back_disturbs_nobody(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     await producer.produce(item(TOPIC, make_batch([b"a"])))

@@ -9,11 +9,11 @@ import pytest
 from streamkeep_broker.services.limits import RESULT_BYTES, UNREAD_ANSWERS_S
 from streamkeep_common.seams import RpcError
 from tests.unit.broker.clients import item, make_batch
-from tests.unit.broker.world import OTHER_TOPIC, TOPIC, World, simulated
+from tests.unit.broker.world import OTHER_TOPIC, TOPIC, OneBroker, simulated
 
 
 @simulated
-async def test_more_refusals_than_fit_into_a_message_come_in_several(world: World) -> None:
+async def test_more_refusals_than_fit_into_a_message_come_in_several(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     for _ in range(3):
@@ -25,7 +25,7 @@ async def test_more_refusals_than_fit_into_a_message_come_in_several(world: Worl
 
 
 @simulated
-async def test_a_client_that_never_reads_its_answers_is_read_no_more(world: World) -> None:
+async def test_a_client_that_never_reads_its_answers_is_read_no_more(world: OneBroker) -> None:
     await world.start(durability="os")
     limit = 64 * 1024
     world.broker.budget.limit_bytes = world.broker.budget.stream_limit_bytes = limit
@@ -52,7 +52,9 @@ async def test_a_client_that_never_reads_its_answers_is_read_no_more(world: Worl
 
 
 @simulated
-async def test_a_client_that_never_reads_its_answers_does_not_keep_others_out_for_ever(world: World) -> None:
+async def test_a_client_that_never_reads_its_answers_does_not_keep_others_out_for_ever(
+    world: OneBroker,
+) -> None:
     await world.start(durability="os")
     world.broker.budget.limit_bytes = world.broker.budget.stream_limit_bytes = 64 * 1024
     silent = world.producer()
@@ -71,7 +73,7 @@ async def test_a_client_that_never_reads_its_answers_does_not_keep_others_out_fo
 
 
 @simulated
-async def test_two_hundred_fast_clients_stay_within_the_budget_and_all_get_through(world: World) -> None:
+async def test_two_hundred_fast_clients_stay_within_the_budget_and_all_get_through(world: OneBroker) -> None:
     limit, size = 16 * 1024 * 1024, 128 * 1024
     await world.start(
         broker={"max_in_flight_bytes": str(limit), "max_connection_in_flight_bytes": str(limit)}
@@ -97,7 +99,7 @@ async def test_two_hundred_fast_clients_stay_within_the_budget_and_all_get_throu
 
 @simulated
 async def test_room_that_was_offered_to_an_idle_client_is_found_by_one_that_has_something_to_say(
-    world: World,
+    world: OneBroker,
 ) -> None:
     await world.start(durability="os")
     budget = world.broker.budget

@@ -6,11 +6,11 @@ import errno
 
 from streamkeep_proto.v1 import errors_pb2
 from tests.unit.broker.clients import item, make_batch
-from tests.unit.broker.world import OTHER_TOPIC, TOPIC, World, simulated
+from tests.unit.broker.world import OTHER_TOPIC, TOPIC, OneBroker, simulated
 
 
 @simulated
-async def test_a_full_disk_refuses_appends_and_serves_reads_until_there_is_room(world: World) -> None:
+async def test_a_full_disk_refuses_appends_and_serves_reads_until_there_is_room(world: OneBroker) -> None:
     await world.start()
     producer, fetcher = world.producer(), world.fetcher()
     await producer.produce(item(TOPIC, make_batch([b"safe"])))
@@ -27,7 +27,7 @@ async def test_a_full_disk_refuses_appends_and_serves_reads_until_there_is_room(
 
 
 @simulated
-async def test_a_topic_made_while_the_disk_is_full_is_hosted_when_there_is_room(world: World) -> None:
+async def test_a_topic_made_while_the_disk_is_full_is_hosted_when_there_is_room(world: OneBroker) -> None:
     await world.start()
     world.disk.set_capacity(world.disk.used())
     world.disk.fail("write", error=errno.ENOSPC)
@@ -44,7 +44,7 @@ async def test_a_topic_made_while_the_disk_is_full_is_hosted_when_there_is_room(
 
 
 @simulated
-async def test_a_topic_made_while_there_are_no_descriptors_is_hosted_when_there_are(world: World) -> None:
+async def test_a_topic_made_while_there_are_no_descriptors_is_hosted_when_there_are(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     world.disk.max_open_files = 0
@@ -58,7 +58,7 @@ async def test_a_topic_made_while_there_are_no_descriptors_is_hosted_when_there_
 
 
 @simulated
-async def test_a_failed_flush_answers_all_that_wait_and_is_never_tried_again(world: World) -> None:
+async def test_a_failed_flush_answers_all_that_wait_and_is_never_tried_again(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     await producer.produce(item(TOPIC, make_batch([b"a"])))
@@ -74,7 +74,7 @@ async def test_a_failed_flush_answers_all_that_wait_and_is_never_tried_again(wor
 
 
 @simulated
-async def test_a_stalled_disk_refuses_new_batches_and_recovers(world: World) -> None:
+async def test_a_stalled_disk_refuses_new_batches_and_recovers(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "200"})
     producer = world.producer()
     world.machine.workers.stall()

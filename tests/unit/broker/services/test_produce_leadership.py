@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from streamkeep_proto.v1 import errors_pb2
 from tests.unit.broker.clients import item, make_batch
-from tests.unit.broker.world import TOPIC, World, simulated
+from tests.unit.broker.world import TOPIC, OneBroker, simulated
 
 
 @simulated
-async def test_losing_the_leadership_answers_all_that_wait(world: World) -> None:
+async def test_losing_the_leadership_answers_all_that_wait(world: OneBroker) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     producer = world.producer()
     world.machine.workers.stall()
@@ -22,7 +22,7 @@ async def test_losing_the_leadership_answers_all_that_wait(world: World) -> None
 
 
 @simulated
-async def test_a_client_with_another_leader_epoch_is_told_so(world: World) -> None:
+async def test_a_client_with_another_leader_epoch_is_told_so(world: OneBroker) -> None:
     await world.start()
     world.coordinator.change_leader(TOPIC, 0, leader=1)
     await world.until(lambda: all(partition.leader_epoch == 2 for partition in world.broker.partitions))
@@ -38,7 +38,7 @@ async def test_a_client_with_another_leader_epoch_is_told_so(world: World) -> No
 
 @simulated
 async def test_a_broker_that_hears_no_coordinator_says_that_its_leadership_is_unconfirmed(
-    world: World,
+    world: OneBroker,
 ) -> None:
     await world.start()
     producer = world.producer()

@@ -17,7 +17,7 @@ from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import ProduceRequest
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 from tests.unit.broker.clients import item, make_batch
-from tests.unit.broker.world import TOPIC, World, simulated
+from tests.unit.broker.world import TOPIC, OneBroker, simulated
 
 
 def changed(**fields: int | bytes) -> RecordBatch:
@@ -45,7 +45,7 @@ BAD_BATCHES = {
 @pytest.mark.parametrize("name", BAD_BATCHES)
 def test_a_bad_batch_is_refused_with_its_reason_and_the_stream_goes_on(name: str) -> None:
     @simulated
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneBroker) -> None:
         await world.start(max_batch_bytes="1024")
         producer = world.producer()
         batch, code = BAD_BATCHES[name]
@@ -62,7 +62,7 @@ def test_a_bad_batch_is_refused_with_its_reason_and_the_stream_goes_on(name: str
 @pytest.mark.parametrize("codec", [codec for codec in Codec if codec is not Codec.NONE])
 def test_a_decompression_bomb_is_refused(codec: Codec) -> None:
     @simulated
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneBroker) -> None:
         await world.start()
         bomb = make_batch([bytes(32 * 1024 * 1024)], codec=codec)
         bomb.records = bomb.records * 3 if codec in (Codec.GZIP, Codec.ZSTD, Codec.LZ4) else bomb.records[:-9]
@@ -73,7 +73,7 @@ def test_a_decompression_bomb_is_refused(codec: Codec) -> None:
 
 
 @simulated
-async def test_truncated_protobuf_ends_its_stream_and_no_other(world: World) -> None:
+async def test_truncated_protobuf_ends_its_stream_and_no_other(world: OneBroker) -> None:
     await world.start()
     other, broken = world.producer(), world.producer()
     await other.produce(item(TOPIC, make_batch([b"a"])))
@@ -88,7 +88,7 @@ async def test_truncated_protobuf_ends_its_stream_and_no_other(world: World) -> 
 
 
 @simulated
-async def test_a_request_with_too_many_partitions_ends_its_stream(world: World) -> None:
+async def test_a_request_with_too_many_partitions_ends_its_stream(world: OneBroker) -> None:
     await world.start()
     producer = world.producer()
     await producer.send(*[item(b"", None) for _ in range(10_001)])
@@ -98,7 +98,9 @@ async def test_a_request_with_too_many_partitions_ends_its_stream(world: World) 
 
 
 @simulated
-async def test_a_refused_batch_is_not_kept_as_it_was_opened_while_it_waits_for_its_turn(world: World) -> None:
+async def test_a_refused_batch_is_not_kept_as_it_was_opened_while_it_waits_for_its_turn(
+    world: OneBroker,
+) -> None:
     await world.start(broker={"disk_stall_ms": "60000"})
     producer = world.producer()
     bomb = make_batch([bytes(40 * MIB)], codec=Codec.ZSTD)
@@ -116,7 +118,7 @@ async def test_a_refused_batch_is_not_kept_as_it_was_opened_while_it_waits_for_i
 
 
 @simulated
-async def test_a_batch_without_a_partition_is_not_kept_by_its_refusal(world: World) -> None:
+async def test_a_batch_without_a_partition_is_not_kept_by_its_refusal(world: OneBroker) -> None:
     """The frames that an error came through hold the request."""
     await world.start()
     refusals: list[StreamkeepError | None] = []

@@ -29,11 +29,11 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     NewTopic,
     PartitionCount,
 )
-from tests.unit.coordinator.world import World, simulate
+from tests.unit.coordinator.world import OneCoordinator, simulate
 
 
 def test_a_topic_lives_from_create_to_delete() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         call = world.client.call
         await world.live_brokers(3)
         created = (await world.create("t", partitions=0, replicas=0)).outcomes[0]
@@ -66,7 +66,7 @@ def test_a_topic_lives_from_create_to_delete() -> None:
 
 
 def test_what_is_only_validated_is_not_done() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         outcome = (await world.create("t", partitions=3, validate_only=True)).outcomes[0]
         assert (outcome.partitions, outcome.topic_id, outcome.metadata_index) == (3, b"", 0)
@@ -80,7 +80,7 @@ def test_what_is_only_validated_is_not_done() -> None:
 
 
 def test_a_topic_of_a_thousand_partitions_is_one_command() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(3)
         before = (await world.create("small")).outcomes[0].metadata_index
         outcome = (await world.create("large", partitions=1000)).outcomes[0]
@@ -90,7 +90,7 @@ def test_a_topic_of_a_thousand_partitions_is_one_command() -> None:
 
 
 def test_one_topic_can_have_only_so_many_partitions() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         (outcome,) = (await world.create("a", partitions=20_001)).outcomes
         assert outcome.error.code == errors_pb2.INVALID_PARTITION_COUNT
@@ -99,7 +99,7 @@ def test_one_topic_can_have_only_so_many_partitions() -> None:
 
 
 def test_the_cluster_describes_itself() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         await world.create("t", partitions=4)
         answer = await world.client.call(DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=5)
@@ -115,7 +115,7 @@ def test_the_cluster_describes_itself() -> None:
 
 @pytest.mark.parametrize("names", [["t"] * 1001, ["t" * 100_000]])
 def test_a_request_with_too_many_or_too_long_names_is_refused(names: list[str]) -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         request = CreateTopicsRequest(topics=[NewTopic(name=name) for name in names])
         with pytest.raises(RpcError) as raised:
             await world.client.call(CREATE_TOPICS, request, timeout_s=5)

@@ -15,15 +15,15 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     GetMetadataResponse,
 )
 from tests.unit.coordinator.watcher import Watcher
-from tests.unit.coordinator.world import World, simulate
+from tests.unit.coordinator.world import OneCoordinator, simulate
 
 
-async def metadata(world: World, request: GetMetadataRequest) -> GetMetadataResponse:
+async def metadata(world: OneCoordinator, request: GetMetadataRequest) -> GetMetadataResponse:
     return await world.client.call(GET_METADATA, request, timeout_s=5)
 
 
 def test_metadata_say_who_leads_by_name_by_id_and_all() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         created = await world.create("a", "b", partitions=2)
         answer = await metadata(
@@ -49,7 +49,7 @@ def test_metadata_say_who_leads_by_name_by_id_and_all() -> None:
 
 
 def test_a_request_that_names_too_much_is_refused() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         with pytest.raises(RpcError, match="send more than 1000 in several requests") as raised:
             await metadata(world, GetMetadataRequest(names=["t"] * 1001))
         assert raised.value.status is Status.INVALID_ARGUMENT
@@ -58,7 +58,7 @@ def test_a_request_that_names_too_much_is_refused() -> None:
 
 
 def test_a_watcher_gets_every_entry_in_order() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         watcher = Watcher(world.client)
         await watcher.open()
         await world.live_brokers(1)
@@ -73,7 +73,7 @@ def test_a_watcher_gets_every_entry_in_order() -> None:
 
 
 def test_a_watch_is_resumed_by_index() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         first = Watcher(world.client)
         await first.open()
@@ -92,7 +92,7 @@ def test_a_watch_is_resumed_by_index() -> None:
 def test_after_a_restart_a_new_watcher_gets_a_snapshot_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshotter, "CHUNK_RECORDS", 7)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         await world.create("a", "b", "c", partitions=10)
         for number in range(10):
@@ -111,7 +111,7 @@ def test_after_a_restart_a_new_watcher_gets_a_snapshot_in_chunks(monkeypatch: py
 
 
 def test_an_idle_watch_has_a_heartbeat_twice_a_second() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         watcher = Watcher(world.client)
         await watcher.open()
         await watcher.next()
@@ -129,7 +129,7 @@ def test_a_slow_watcher_falls_back_to_a_snapshot(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(entry_feed, "MAX_ENTRIES", 10)
     monkeypatch.setattr(entry_feed, "RESPONSE_ENTRIES", 2)
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         watcher = Watcher(world.client)
         await watcher.open()
@@ -149,7 +149,7 @@ def test_a_slow_watcher_falls_back_to_a_snapshot(monkeypatch: pytest.MonkeyPatch
 
 
 def test_a_watcher_of_another_cluster_is_told_so() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         watcher = Watcher(world.client, cluster_id="another")
         await watcher.open()
         assert (await watcher.next()).error.code == errors_pb2.CLUSTER_MISMATCH

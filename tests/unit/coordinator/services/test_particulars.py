@@ -18,11 +18,11 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     DescribeTopicSettingsRequest,
 )
 from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT, FROM_TOPIC, DescribeProcessSettingsRequest
-from tests.unit.coordinator.world import ADDRESS, World, simulate
+from tests.unit.coordinator.world import ADDRESS, OneCoordinator, simulate
 
 
 def test_settings_say_where_their_value_comes_from_and_what_else_it_would_be() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(1)
         await world.create("t")
         change = AlterTopicSettings(name="t", set={"retention_ms": "1h"})
@@ -42,7 +42,7 @@ def test_settings_say_where_their_value_comes_from_and_what_else_it_would_be() -
 
 
 def test_without_a_topic_the_settings_are_those_of_one_created_now() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         request = DescribeTopicSettingsRequest()
         (new,) = (await world.client.call(DESCRIBE_TOPIC_SETTINGS, request, timeout_s=5)).topics
         told = {each.name: each for each in new.settings}
@@ -53,7 +53,7 @@ def test_without_a_topic_the_settings_are_those_of_one_created_now() -> None:
 
 
 def test_features_tell_the_level_and_who_supports_what() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         told = await world.client.call(DESCRIBE_FEATURES, DescribeFeaturesRequest(), timeout_s=5)
         assert (told.level, told.supported_level) == (MAX_FEATURE_LEVEL, MAX_FEATURE_LEVEL)
@@ -73,7 +73,7 @@ def test_features_tell_the_level_and_who_supports_what() -> None:
 
 
 def test_a_coordinator_tells_what_it_runs_with() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         request = DescribeProcessSettingsRequest()
         told = await world.client.call(DESCRIBE_PROCESS_SETTINGS, request, timeout_s=5)
         assert (told.role, told.id) == ("coordinator", 1)

@@ -22,7 +22,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     RemoveBrokerRequest,
     TopicPartitionName,
 )
-from tests.unit.coordinator.world import World, simulate
+from tests.unit.coordinator.world import OneCoordinator, simulate
 
 
 def moving(topic: str, *replicas: int, validate_only: bool = False) -> ReassignPartitionsRequest:
@@ -31,7 +31,7 @@ def moving(topic: str, *replicas: int, validate_only: bool = False) -> ReassignP
 
 
 def test_a_move_begins_and_is_cancelled() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(3)
         await world.create("t", replicas=2)
         before = await world.partition("t")
@@ -56,7 +56,7 @@ def test_a_move_begins_and_is_cancelled() -> None:
 
 
 def test_a_plan_that_cannot_be_is_an_error_of_the_whole_and_an_item_one_of_its_own() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         await world.create("t")
         emptied = ReassignPartitionsRequest(empty_broker=EmptyBrokerPlan(broker_id=9))
@@ -70,7 +70,7 @@ def test_a_plan_that_cannot_be_is_an_error_of_the_whole_and_an_item_one_of_its_o
 
 
 def test_a_drained_broker_gets_nothing_new_and_says_what_it_has() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(3)
         await world.create("t", replicas=3)
         request = DrainBrokerRequest(broker_id=2, draining=True)
@@ -89,7 +89,7 @@ def test_a_drained_broker_gets_nothing_new_and_says_what_it_has() -> None:
 
 
 def test_a_broker_is_forgotten_once_it_is_dead_and_empty() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await world.live_brokers(2)
         request = RemoveBrokerRequest(broker_id=2)
         alive = await world.client.call(REMOVE_BROKER, request, timeout_s=5)
@@ -107,7 +107,7 @@ def test_a_broker_is_forgotten_once_it_is_dead_and_empty() -> None:
 
 
 def test_another_order_and_an_election_make_another_leader() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         await world.create("t", replicas=2)
         first, second = (await world.partition("t")).replicas

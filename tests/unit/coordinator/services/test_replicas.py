@@ -30,27 +30,29 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     TopicPartitionName,
 )
 from tests.unit.coordinator.brokers import Broker
-from tests.unit.coordinator.world import World, simulate
+from tests.unit.coordinator.world import OneCoordinator, simulate
 
 
 def directory(broker_id: int) -> bytes:
     return bytes([broker_id]) * 16
 
 
-async def with_topic(world: World, replicas: int = 3) -> list[Broker]:
+async def with_topic(world: OneCoordinator, replicas: int = 3) -> list[Broker]:
     brokers = await world.live_brokers(3)
     await world.create("t", replicas=replicas)
     return brokers
 
 
-async def until(world: World, holds: Callable[[PartitionInfo], bool], within_s: float = 2.0) -> PartitionInfo:
+async def until(
+    world: OneCoordinator, holds: Callable[[PartitionInfo], bool], within_s: float = 2.0
+) -> PartitionInfo:
     async with asyncio.timeout(within_s):
         while not holds(partition := await world.partition("t")):
             await asyncio.sleep(0.01)
     return partition
 
 
-async def propose(world: World, topic: bytes, *members: int) -> AlteredPartition:
+async def propose(world: OneCoordinator, topic: bytes, *members: int) -> AlteredPartition:
     """By the leader, at the epochs as they are."""
     partition = await world.partition("t")
     item = AlterPartition(
@@ -63,7 +65,9 @@ async def propose(world: World, topic: bytes, *members: int) -> AlteredPartition
     return (await world.client.call(ALTER_PARTITIONS, request, timeout_s=5)).outcomes[0]
 
 
-async def report(world: World, topic: bytes, broker: Broker, report: ReplicaReport) -> ReportedReplica:
+async def report(
+    world: OneCoordinator, topic: bytes, broker: Broker, report: ReplicaReport
+) -> ReportedReplica:
     report.topic_id = topic
     report.partition_epoch = (await world.partition("t")).partition_epoch
     request = ReportReplicasRequest(
@@ -74,12 +78,12 @@ async def report(world: World, topic: bytes, broker: Broker, report: ReplicaRepo
     return (await world.client.call(REPORT_REPLICAS, request, timeout_s=5)).outcomes[0]
 
 
-async def id_of_topic(world: World) -> bytes:
+async def id_of_topic(world: OneCoordinator) -> bytes:
     return (await world.client.call(LIST_TOPICS, ListTopicsRequest(), timeout_s=5)).topics[0].topic_id
 
 
 def test_a_leader_proposes_who_is_in_sync() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await with_topic(world)
         topic = await id_of_topic(world)
         assert (await propose(world, topic, 1, 2)).partition_epoch == 2
@@ -89,7 +93,7 @@ def test_a_leader_proposes_who_is_in_sync() -> None:
 
 
 def test_a_broker_that_wants_to_stop_leads_nothing_and_does_not_come_back_into_sync() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         topic = await id_of_topic(world)
         brokers[0].heartbeat.wants_shutdown = True
@@ -103,7 +107,7 @@ def test_a_broker_that_wants_to_stop_leads_nothing_and_does_not_come_back_into_s
 
 
 def test_who_was_to_stop_and_starts_again_comes_back_into_sync() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         topic = await id_of_topic(world)
         brokers[0].heartbeat.wants_shutdown = True
@@ -116,7 +120,7 @@ def test_who_was_to_stop_and_starts_again_comes_back_into_sync() -> None:
 
 
 def test_a_stalled_disk_leads_nothing_until_it_flushes_again() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         topic = await id_of_topic(world)
         brokers[0].heartbeat.stalled_directory_ids.append(directory(1))
@@ -132,7 +136,7 @@ def test_a_stalled_disk_leads_nothing_until_it_flushes_again() -> None:
 
 
 def test_preferred_replicas_lead_again_when_they_are_in_sync() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         topic = await id_of_topic(world)
         brokers[0].heartbeat.full_directory_ids.append(directory(1))
@@ -147,7 +151,7 @@ def test_preferred_replicas_lead_again_when_they_are_in_sync() -> None:
 
 
 def test_an_emptied_disk_gets_its_replicas_anew_when_its_broker_is_up() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         brokers[0].kill()
         await until(world, lambda each: each.leader == 2)
@@ -161,7 +165,7 @@ def test_an_emptied_disk_gets_its_replicas_anew_when_its_broker_is_up() -> None:
 
 
 def test_a_disk_that_comes_back_leads_once_its_broker_has_told_what_it_has() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world, replicas=1)
         topic = await id_of_topic(world)
         brokers[0].heartbeat.offline_directory_ids.append(directory(1))
@@ -182,7 +186,7 @@ def test_a_disk_that_comes_back_leads_once_its_broker_has_told_what_it_has() -> 
 
 
 def test_a_damaged_replica_is_copied_anew_only_if_others_have_its_data() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         topic = await id_of_topic(world)
         damaged = ReplicaReport(damaged=True, log_end_offset=1)
@@ -199,7 +203,7 @@ def test_a_damaged_replica_is_copied_anew_only_if_others_have_its_data() -> None
 
 
 def test_who_speaks_of_too_many_partitions_at_once_is_refused() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         alter = AlterPartitionsRequest(broker_id=1, partitions=[AlterPartition()] * 1_001)
         tell = ReportReplicasRequest(broker_id=1, replicas=[ReplicaReport()] * 1_001)
         altered = await world.client.call(ALTER_PARTITIONS, alter, timeout_s=5)
@@ -209,7 +213,7 @@ def test_who_speaks_of_too_many_partitions_at_once_is_refused() -> None:
     simulate(scenario)
 
 
-async def without_a_leader(world: World) -> list[Broker]:
+async def without_a_leader(world: OneCoordinator) -> list[Broker]:
     """Broker 1 was in sync alone and has lost its disk; 2 and 3 live, and have said nothing yet."""
     brokers = await world.live_brokers(3)
     new = NewTopic(name="t", partitions=1, replication_factor=3, settings={"min_insync_replicas": "1"})
@@ -220,7 +224,7 @@ async def without_a_leader(world: World) -> list[Broker]:
     return brokers
 
 
-async def elect_by_force(world: World) -> int:
+async def elect_by_force(world: OneCoordinator) -> int:
     request = ElectLeadersRequest(kind=UNCLEAN, partitions=[TopicPartitionName(topic="t")])
     return (await world.client.call(ELECT_LEADERS, request, timeout_s=5)).outcomes[0].to_leader
 
@@ -228,7 +232,7 @@ async def elect_by_force(world: World) -> int:
 def test_an_election_by_force_hears_first_what_all_live_replicas_have() -> None:
     """It may be the first thing that a new active coordinator is asked, before any broker has found it."""
 
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         _, second, third = await without_a_leader(world)
         electing = asyncio.ensure_future(elect_by_force(world))
         topic = await id_of_topic(world)
@@ -241,7 +245,7 @@ def test_an_election_by_force_hears_first_what_all_live_replicas_have() -> None:
 
 
 def test_an_election_by_force_does_not_wait_for_ever_for_who_says_nothing() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         _, _, third = await without_a_leader(world)
         await report(world, await id_of_topic(world), third, ReplicaReport(last_epoch=1, log_end_offset=20))
         assert await elect_by_force(world) == 3

@@ -20,10 +20,10 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     SessionResponse,
 )
 from tests.unit.coordinator.brokers import Broker
-from tests.unit.coordinator.world import World, simulate
+from tests.unit.coordinator.world import OneCoordinator, simulate
 
 
-async def fenced(world: World, broker_id: int, within_s: float) -> float:
+async def fenced(world: OneCoordinator, broker_id: int, within_s: float) -> float:
     """Seconds until the leader of partition 0 of topic t on that broker is gone."""
     loop = asyncio.get_running_loop()
     started = loop.time()
@@ -33,18 +33,18 @@ async def fenced(world: World, broker_id: int, within_s: float) -> float:
     return loop.time() - started
 
 
-async def partitions(world: World) -> list[PartitionInfo]:
+async def partitions(world: OneCoordinator) -> list[PartitionInfo]:
     return [await world.partition("t", number) for number in range(3)]
 
 
-async def with_topic(world: World) -> list[Broker]:
+async def with_topic(world: OneCoordinator) -> list[Broker]:
     brokers = await world.live_brokers(3)
     await world.create("t", partitions=3)
     return brokers
 
 
 def test_a_broker_is_unfenced_when_it_has_caught_up_and_not_before() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         broker = world.broker(1)
         registered = await broker.open()
         assert (registered.broker_epoch, registered.session_timeout_ms) == (1, 3000)
@@ -57,7 +57,7 @@ def test_a_broker_is_unfenced_when_it_has_caught_up_and_not_before() -> None:
 
 
 def test_a_killed_broker_is_fenced_after_the_grace() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         brokers[0].kill()
         assert 0.3 <= await fenced(world, 1, within_s=5) < 0.5
@@ -67,7 +67,7 @@ def test_a_killed_broker_is_fenced_after_the_grace() -> None:
 
 
 def test_a_paused_broker_is_fenced_after_the_session_timeout() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         brokers[0].machine.process.pause()
         assert 2.5 <= await fenced(world, 1, within_s=5) < 3.3
@@ -76,7 +76,7 @@ def test_a_paused_broker_is_fenced_after_the_session_timeout() -> None:
 
 
 def test_a_broker_that_cannot_be_fenced_for_the_moment_is_fenced_later() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(Driver, "propose", overloaded)
@@ -88,7 +88,7 @@ def test_a_broker_that_cannot_be_fenced_for_the_moment_is_fenced_later() -> None
 
 
 def test_a_broker_that_is_back_before_it_could_be_fenced_is_not_fenced() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         before = await partitions(world)
         with pytest.MonkeyPatch.context() as patch:
@@ -107,7 +107,7 @@ def overloaded(_driver: Driver, _records: object) -> NoReturn:
 
 
 def test_a_paused_coordinator_fences_nobody() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await with_topic(world)
         before = await partitions(world)
         world.machine.process.pause()
@@ -120,7 +120,7 @@ def test_a_paused_coordinator_fences_nobody() -> None:
 
 
 def test_a_broken_connection_that_is_back_in_time_changes_nothing() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         before = await partitions(world)
         world.simulation.fabric.break_connections("broker-1", "coordinator")
@@ -133,7 +133,7 @@ def test_a_broken_connection_that_is_back_in_time_changes_nothing() -> None:
 
 
 def test_a_restarted_coordinator_lets_brokers_come_back() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         before = await partitions(world)
         await world.restart(power_cut=True)
@@ -147,7 +147,7 @@ def test_a_restarted_coordinator_lets_brokers_come_back() -> None:
 
 
 def test_a_restarted_coordinator_fences_who_does_not_come_back() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         await world.restart()
         for broker in brokers[1:]:
@@ -158,7 +158,7 @@ def test_a_restarted_coordinator_fences_who_does_not_come_back() -> None:
 
 
 def test_a_new_incarnation_gets_new_leader_epochs_for_all_that_it_led() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         before = await world.partition("t")
         brokers[0].kill()
@@ -174,7 +174,7 @@ def test_a_new_incarnation_gets_new_leader_epochs_for_all_that_it_led() -> None:
 
 
 def test_a_second_process_with_the_same_id_is_refused_and_the_first_does_not_notice() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await with_topic(world)
         twin = world.broker(1, incarnation=2)
         with pytest.raises(AssertionError, match="BROKER_ID_IN_USE"):
@@ -186,7 +186,7 @@ def test_a_second_process_with_the_same_id_is_refused_and_the_first_does_not_not
 
 
 def test_a_broker_that_stops_in_order_is_fenced_at_once() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         broker = brokers[0]
         broker.beating.cancel()
@@ -202,7 +202,7 @@ def test_a_broker_that_stops_in_order_is_fenced_at_once() -> None:
 
 
 def test_a_failed_directory_takes_its_partitions_offline() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         brokers = await with_topic(world)
         brokers[0].heartbeat.offline_directory_ids.append(bytes([1]) * 16)
         await fenced(world, 1, within_s=1)
@@ -212,7 +212,7 @@ def test_a_failed_directory_takes_its_partitions_offline() -> None:
 
 
 def test_blocks_of_producer_ids_never_overlap_and_old_epochs_get_none() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         await world.live_brokers(2)
         request = AllocateProducerIdsRequest(broker_id=1, broker_epoch=1)
         calls = [world.client.call(ALLOCATE_PRODUCER_IDS, request, timeout_s=5) for _ in range(5)]
@@ -228,7 +228,7 @@ def test_blocks_of_producer_ids_never_overlap_and_old_epochs_get_none() -> None:
     simulate(scenario)
 
 
-async def first_answer(world: World, *requests: SessionRequest) -> SessionResponse:
+async def first_answer(world: OneCoordinator, *requests: SessionRequest) -> SessionResponse:
     stream = world.client.open(SESSION)
     for request in requests:
         await stream.send(request)
@@ -238,7 +238,7 @@ async def first_answer(world: World, *requests: SessionRequest) -> SessionRespon
 
 
 def test_a_session_begins_with_a_registration() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         answer = await first_answer(world, SessionRequest(heartbeat=BrokerHeartbeat()))
         assert answer.error.code == errors_pb2.INVALID_REQUEST
 
@@ -246,7 +246,7 @@ def test_a_session_begins_with_a_registration() -> None:
 
 
 def test_a_second_registration_on_a_stream_ends_it() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         broker = world.broker(1)
         await broker.open()
         await broker.stream.send(SessionRequest(register=broker.register))
@@ -259,7 +259,7 @@ def test_a_second_registration_on_a_stream_ends_it() -> None:
 
 
 def test_who_opens_a_stream_and_says_nothing_is_cut_off() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         stream = world.client.open(SESSION)
         with pytest.raises(RpcError) as raised:
             async with asyncio.timeout(10):
@@ -270,7 +270,7 @@ def test_who_opens_a_stream_and_says_nothing_is_cut_off() -> None:
 
 
 def test_too_many_failed_directories_end_the_session_with_a_reason() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         broker = world.broker(1)
         await broker.open()
         broker.heartbeat.offline_directory_ids.extend(bytes([n]) * 16 for n in range(65))
@@ -280,7 +280,7 @@ def test_too_many_failed_directories_end_the_session_with_a_reason() -> None:
 
 
 def test_the_newest_of_two_heartbeats_that_come_together_counts() -> None:
-    async def scenario(world: World) -> None:
+    async def scenario(world: OneCoordinator) -> None:
         broker = world.broker(1)
         registered = await broker.open()
         for index in (0, registered.metadata_index):
