@@ -136,11 +136,12 @@ def processor_s(pid):
 async def idle(cluster):
     """Each member has a partition, and with it a fetch stream beside its session."""
     (broker,) = cluster.pids("broker")
-    async with Client(cluster.bootstrap) as client, Admin(client) as admin, AsyncExitStack() as stack:
+    async with Admin(cluster.bootstrap) as admin, AsyncExitStack() as stack:
         await admin.create_topic("idle", partitions=IDLE_MEMBERS)
         before_mib = resident_mib([broker])
         for first in range(0, IDLE_GROUPS, 25):
             groups = [f"idle-{first + each}" for each in range(25)]
+            client = await stack.enter_async_context(Client(cluster.bootstrap))  # one has 1,000 streams
             await subscribed(stack, client, "idle", groups * IDLE_MEMBERS)
         await asyncio.sleep(3 * SETTLE_S)
         before_s = processor_s(broker)

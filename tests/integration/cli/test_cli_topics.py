@@ -19,6 +19,8 @@ PARTITION_FIELDS = [
     "elr",
     "log_start_offset",
     "high_watermark",
+    "last_stable_offset",
+    "held_by_producer",
     "adding_replicas",
     "removing_replicas",
     "last_members",

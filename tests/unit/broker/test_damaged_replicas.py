@@ -223,13 +223,14 @@ async def test_a_replica_that_is_taken_away_just_when_it_was_to_be_copied_anew_i
     cluster.coordinator.stand(cluster.image, isr=others)
     await cluster.until(lambda: node.partition.partition_epoch == cluster.image.partition_epoch)
     await cluster.client.clock.sleep(1)  # no entry that knows the topic may come behind its removal
+    cluster.coordinator._drop = lambda *_: True  # nor the new leader epoch that a report brings
     removal = MetadataRecord(topic_removed=TopicRemovedRecord(topic_id=TOPIC))
     image, partitions = node.broker.watch.image, node.broker.partitions
-    truncate_fully, begun = partitions.may_copy_anew, []
+    may_copy_anew, begun = partitions.may_copy_anew, []
 
     def begin_anew_and_delete(partition: Partition) -> None:
         begun.append(partition)
-        truncate_fully(partition)
+        may_copy_anew(partition)
         partitions.apply_entry(apply(image, [removal], image.index + 1)[1])
 
     partitions.may_copy_anew = begin_anew_and_delete  # type: ignore[method-assign]

@@ -172,7 +172,12 @@ async def test_small_compressed_batches_do_not_wait_behind_those_that_take_long(
     clock, awake = ManualClock(), asyncio.Event()
     clock.sleep = lambda _seconds: awake.wait()  # type: ignore[method-assign]
     service = produce.ProduceService(
-        partitions=mock.Mock(), budget=mock.Mock(), clock=clock, unconfirmed=mock.Mock(), observer=mock.Mock()
+        partitions=mock.Mock(),
+        budget=mock.Mock(),
+        clock=clock,
+        unconfirmed=mock.Mock(),
+        observer=mock.Mock(),
+        hosts=mock.Mock(),
     )
     request = ProduceRequest(
         batches=[PartitionBatch(batch=RecordBatch(attributes=Codec.ZSTD, record_count=1))]
