@@ -25,7 +25,7 @@ def misuse(cluster: Cluster) -> None:
 def _another_cluster(cluster: Cluster) -> None:
     """A claim that belongs to one cluster, mounted by a broker of another."""
     _set_environment(cluster, "broker", "STREAMKEEP_BROKER_COORDINATORS=streamkeep.streamkeep.svc:7101")
-    _until_said(cluster, "broker-1", "broker", "belongs to cluster")
+    _until_said(cluster, "broker-1", "broker", "belong to cluster")
     _set_environment(cluster, "broker", "STREAMKEEP_BROKER_COORDINATORS=streamkeep:7101")
     _kubectl(cluster, "delete", "pod", "broker-1")
 

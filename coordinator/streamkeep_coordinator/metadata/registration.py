@@ -88,13 +88,18 @@ def _may_have_crashed(known: BrokerImage, request: RegisterBroker) -> bool:
     return not request.clean_start and not has_run_on
 
 
-def _check(image: ClusterImage, request: RegisterBroker) -> None:
-    _check_form(request)
+def check_cluster(image: ClusterImage, request: RegisterBroker) -> None:
+    """ClusterMismatchError for a broker whose directories are another cluster's."""
     if request.cluster_id and request.cluster_id != image.cluster_id:
         raise ClusterMismatchError(
             f"the directories of broker {request.broker_id} belong to cluster "
             f"{request.cluster_id[:MAX_TEXT]}, and this is cluster {image.cluster_id}"
         )
+
+
+def _check(image: ClusterImage, request: RegisterBroker) -> None:
+    _check_form(request)
+    check_cluster(image, request)
     if not request.min_feature_level <= image.feature_level <= request.max_feature_level:
         raise UnsupportedFeatureError(
             f"the cluster works at feature level {image.feature_level}, and broker {request.broker_id} "

@@ -22,7 +22,7 @@ from streamkeep_coordinator.broker_session import BrokerSession
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Committed, Controller
 from streamkeep_coordinator.metadata.brokers import allocate_producer_ids
-from streamkeep_coordinator.metadata.registration import register_broker
+from streamkeep_coordinator.metadata.registration import check_cluster, register_broker
 from streamkeep_coordinator.services.commands import answer
 from streamkeep_coordinator.services.replicas import ReplicaCalls
 from streamkeep_coordinator.services.requests import check_cluster_epoch, first_message
@@ -149,4 +149,5 @@ class SessionService:
             session_manager.sessions.check_may_register(register.broker_id, register.incarnation_id)
         except BrokerIdInUseError:
             await self._controller.confirm()
+            check_cluster(self._controller.image, register)  # then the id's rightful holder is not at fault
             raise

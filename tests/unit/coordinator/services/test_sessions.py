@@ -292,3 +292,14 @@ def test_the_newest_of_two_heartbeats_that_come_together_counts() -> None:
 
     for seed in range(20):
         simulate(scenario, seed)
+
+
+def test_a_broker_of_another_cluster_is_told_so_though_its_id_is_in_use() -> None:
+    async def scenario(world: OneCoordinator) -> None:
+        await with_topic(world)
+        stranger = world.broker(1, incarnation=2)
+        stranger.register.cluster_id = "another"
+        with pytest.raises(AssertionError, match="CLUSTER_MISMATCH"):
+            await stranger.open()
+
+    simulate(scenario)
