@@ -77,9 +77,12 @@ async def open_transactions_mib(ours):
             for number in range(PRODUCERS + 1)
         ]
 
+        transactions = []
+
         async def begin(producer):
             await producer.start()
             transaction = await producer.begin_transaction()
+            transactions.append(transaction)
             await (await transaction.send("tx-open", b"x" * SIZE))
 
         await begin(producers[0])
@@ -90,6 +93,8 @@ async def open_transactions_mib(ours):
         assert (await admin.describe_producers("tx-open", 0, open_transactions_only=True)).total == len(
             producers
         )
+        for transaction in transactions:
+            await transaction.abort()
         await asyncio.gather(*(producer.close() for producer in producers))
         return grown_mib
 
