@@ -39,6 +39,7 @@ EDGES = (
     "common/streamkeep_local/",
     "client/streamkeep/testing/",
     "client/streamkeep/blocking/portal.py",
+    "client/streamkeep/connect/connectors/",
     "common/streamkeep_common/client_log.py",
     "cli/streamctl/",
 )

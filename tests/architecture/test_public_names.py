@@ -14,6 +14,7 @@ from streamkeep_common.errors import StreamkeepError
 
 PACKAGES = [
     "streamkeep",
+    "streamkeep.connect",
     "streamkeep.streams",
     "streamkeep_common.image",
     "streamkeep_common.records",

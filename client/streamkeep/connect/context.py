@@ -1,0 +1,30 @@
+"""What a connector knows about the task that runs it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from streamkeep.client import Client
+
+
+@dataclass(kw_only=True)
+class Context:
+    """A connector's `self.context`. It is set after `__init__`, before any other method is called."""
+
+    name: str
+    """The connector's name."""
+    id: str
+    """16 hexadecimal digits, new after `delete` or `offsets --reset`. Key any outside state by it."""
+    client: Client
+    """The connection to the cluster. Do not close it."""
+    once: bool = False
+    """Set by `run --once`: `read` should return when it has caught up."""
+    details: dict[str, object] = field(default_factory=dict)
+    """JSON values to show in the status. Change them at any time."""
+    lag: int | None = None
+    """Set by a source: how much is waiting, in any unit. A minute of lag without a commit is a stall."""
+    redact: Callable[[str], str] = str
+    """Removes secrets from a text. Errors, statuses and the `logging` module need no call."""

@@ -1,0 +1,64 @@
+"""The data that connectors and the runtime exchange."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Generic, NamedTuple, TypeVar
+
+OffsetT = TypeVar("OffsetT")
+
+
+@dataclass(slots=True)
+class Record:
+    """One record. A value of None is a tombstone. A sink gets `timestamp_ms`, `partition` and `offset` filled
+    in. From a source, the time defaults to now, and the key chooses the partition."""
+
+    topic: str
+    value: bytes | None
+    key: bytes | None = None
+    timestamp_ms: int | None = None
+    headers: Sequence[tuple[str, bytes]] = ()
+    partition: int | None = None
+    offset: int | None = None
+
+
+@dataclass(slots=True)
+class Batch(Generic[OffsetT]):
+    """Records of a source, and the offset from which to read on after them: any JSON value up to 512 KiB.
+    They are stored in one transaction, which following batches may share. Do not change either afterwards.
+
+    A batch without records only moves the offset. A `partial` batch is committed together with the next one
+    that is not partial, which has to follow within `transaction_timeout_s`; its own offset is ignored.
+    `rejected` holds input that could not be read, each with the reason, for the dead-letter topic.
+    """
+
+    records: Sequence[Record]
+    offset: OffsetT
+    _: KW_ONLY
+    partial: bool = False
+    rejected: Sequence[tuple[Record, str]] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class TopicSpec:
+    """How a missing topic is created. The connector's `[new_topics]` table overrides it."""
+
+    partitions: int = 1
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+
+class Partition(NamedTuple):
+    """A partition that a sink reads. A topic that is deleted and created again has another `topic_id`."""
+
+    topic: str
+    number: int
+    topic_id: str
+
+
+class Range(NamedTuple):
+    """The offsets of one partition from `start` up to, but not including, `end`. Not each has a record."""
+
+    partition: Partition
+    start: int
+    end: int
