@@ -7,6 +7,7 @@ from streamkeep_common.errors.cluster import *  # noqa: F403
 from streamkeep_common.errors.groups import *  # noqa: F403
 from streamkeep_common.errors.items import *  # noqa: F403
 from streamkeep_common.errors.local import *  # noqa: F403
+from streamkeep_common.errors.security import *  # noqa: F403
 from streamkeep_common.errors.transactions import *  # noqa: F403
 
 if not TYPE_CHECKING:  # type checkers follow the imports, and understand no list that is made

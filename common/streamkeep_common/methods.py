@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from streamkeep_common.seams.network import StreamMethod, UnaryMethod
+from streamkeep_proto.v1 import authorization_pb2 as access
 from streamkeep_proto.v1 import broker_pb2 as broker
 from streamkeep_proto.v1 import coordinator_pb2 as coordinator
 from streamkeep_proto.v1 import groups_pb2 as groups
@@ -14,6 +15,7 @@ from streamkeep_proto.v1 import transactions_pb2 as transactions
 BROKER_SERVICE = "streamkeep.v1.BrokerService"
 METADATA_SERVICE = "streamkeep.v1.MetadataService"
 ADMIN_SERVICE = "streamkeep.v1.AdminService"
+ACCESS_SERVICE = "streamkeep.v1.AccessService"
 SESSION_SERVICE = "streamkeep.v1.SessionService"
 RAFT_SERVICE = "streamkeep.v1.RaftService"
 QUORUM_SERVICE = "streamkeep.v1.QuorumService"
@@ -118,6 +120,21 @@ FIND_TRANSACTION_HOSTS = UnaryMethod(
     f"/{ADMIN_SERVICE}/FindTransactionHosts",
     coordinator.FindTransactionHostsRequest,
     coordinator.FindTransactionHostsResponse,
+)
+
+# --- AccessService ---
+ALTER_USER = UnaryMethod(f"/{ACCESS_SERVICE}/AlterUser", access.AlterUserRequest, access.AlterUserResponse)
+LIST_USERS = UnaryMethod(f"/{ACCESS_SERVICE}/ListUsers", access.ListUsersRequest, access.ListUsersResponse)
+ALTER_ACLS = UnaryMethod(f"/{ACCESS_SERVICE}/AlterAcls", access.AlterAclsRequest, access.AlterAclsResponse)
+LIST_ACLS = UnaryMethod(f"/{ACCESS_SERVICE}/ListAcls", access.ListAclsRequest, access.ListAclsResponse)
+CHECK_ACCESS = UnaryMethod(
+    f"/{ACCESS_SERVICE}/CheckAccess", access.CheckAccessRequest, access.CheckAccessResponse
+)
+ALTER_QUOTA = UnaryMethod(
+    f"/{ACCESS_SERVICE}/AlterQuota", access.AlterQuotaRequest, access.AlterQuotaResponse
+)
+LIST_QUOTAS = UnaryMethod(
+    f"/{ACCESS_SERVICE}/ListQuotas", access.ListQuotasRequest, access.ListQuotasResponse
 )
 
 # --- SessionService ---

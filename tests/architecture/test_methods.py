@@ -6,6 +6,7 @@ from google.protobuf.message_factory import GetMessageClass
 from streamkeep_common import methods
 from streamkeep_common.seams import StreamMethod, UnaryMethod
 from streamkeep_proto.v1 import (
+    authorization_pb2,
     broker_pb2,
     coordinator_pb2,
     groups_pb2,
@@ -15,7 +16,16 @@ from streamkeep_proto.v1 import (
     transactions_pb2,
 )
 
-PROTOS = (broker_pb2, coordinator_pb2, groups_pb2, raft_pb2, replication_pb2, settings_pb2, transactions_pb2)
+PROTOS = (
+    authorization_pb2,
+    broker_pb2,
+    coordinator_pb2,
+    groups_pb2,
+    raft_pb2,
+    replication_pb2,
+    settings_pb2,
+    transactions_pb2,
+)
 FILES: list[FileDescriptor] = [proto.DESCRIPTOR for proto in PROTOS]
 
 

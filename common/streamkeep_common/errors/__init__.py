@@ -5,5 +5,6 @@ from streamkeep_common.errors.cluster import *  # noqa: F403
 from streamkeep_common.errors.groups import *  # noqa: F403
 from streamkeep_common.errors.items import *  # noqa: F403
 from streamkeep_common.errors.local import *  # noqa: F403
+from streamkeep_common.errors.security import *  # noqa: F403
 from streamkeep_common.errors.transactions import *  # noqa: F403
 from streamkeep_common.errors.wire import *  # noqa: F403

@@ -18,6 +18,7 @@ from streamkeep_common.errors.items import (
     UnavailableError,
     UnknownServerError,
 )
+from streamkeep_common.errors.security import AuthenticationFailedError, AuthorizationFailedError
 from streamkeep_common.seams.network import RpcError, Status
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.errors_pb2 import ErrorCode
@@ -37,6 +38,8 @@ _BY_STATUS: dict[Status, type[StreamkeepError]] = {
     Status.OUT_OF_RANGE: InvalidRequestError,
     Status.RESOURCE_EXHAUSTED: InvalidRequestError,
     Status.UNIMPLEMENTED: UnsupportedFeatureError,
+    Status.UNAUTHENTICATED: AuthenticationFailedError,
+    Status.PERMISSION_DENIED: AuthorizationFailedError,
 }
 
 

@@ -4,6 +4,7 @@ Coordinators and brokers build it from the same records, so they agree by constr
 clock, no I/O. Nothing here decides; deciding is the coordinator's, acting on a delta is the reader's.
 """
 
+from streamkeep_common.image.access import AccessImage, Acl, Quota, ScramVerifier
 from streamkeep_common.image.apply import InconsistentMetadataError, apply
 from streamkeep_common.image.delta import ImageDelta, difference
 from streamkeep_common.image.features import (
@@ -14,6 +15,7 @@ from streamkeep_common.image.features import (
     LISTENERS_FEATURE_LEVEL,
     MAX_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
+    SECURITY_FEATURE_LEVEL,
     TRANSACTIONS_FEATURE_LEVEL,
     check_feature_level,
     check_known,
@@ -31,6 +33,11 @@ __all__ = [
     "LISTENERS_FEATURE_LEVEL",
     "MAX_FEATURE_LEVEL",
     "MIN_FEATURE_LEVEL",
+    "SECURITY_FEATURE_LEVEL",
+    "AccessImage",
+    "Acl",
+    "Quota",
+    "ScramVerifier",
     "BrokerImage",
     "ClusterImage",
     "ImageDelta",

@@ -10,11 +10,13 @@ from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Any, TypeVar
 
+from streamkeep_common.image.access import AccessEdit
 from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.edit import DoesNotFitError, ImageEdit, TopicDraft
 from streamkeep_common.image.features import (
     GROUPS_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
+    SECURITY_FEATURE_LEVEL,
     check_feature_level,
     check_known,
 )
@@ -269,6 +271,11 @@ def _producer_ids(edit: ImageEdit, record: ProducerIdsRecord) -> None:
     edit.next_producer_id = record.next_producer_id
 
 
+def _access(edit: ImageEdit) -> AccessEdit:
+    _check_level(edit, SECURITY_FEATURE_LEVEL, "a user, ACL or quota")
+    return edit.access()
+
+
 def _check_level(edit: ImageEdit, level: int, what: str) -> None:
     if edit.feature_level < level:
         raise DoesNotFitError(f"{what} at feature level {edit.feature_level}")
@@ -290,6 +297,10 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "setting": _setting,
     "producer_ids": _producer_ids,
     "quorum": _quorum,
+    "user": lambda edit, record: _access(edit).set_user(record),
+    "acl": lambda edit, record: _access(edit).add_acl(record),
+    "acl_removed": lambda edit, record: _access(edit).remove_acl(record),
+    "quota": lambda edit, record: _access(edit).set_quota(record),
 }
 
 

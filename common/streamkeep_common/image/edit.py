@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from streamkeep_common.image.access import AccessEdit
 from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage, TopicImage
 from streamkeep_common.image.partition_counts import PartitionCounts
@@ -94,6 +95,13 @@ class ImageEdit:
         self._brokers: dict[int, BrokerImage | None] = {}
         self.removed_brokers: Mapping[int, int] = image.removed_brokers
         self._counts = PartitionCounts(image)
+        self._access: AccessEdit | None = None
+
+    def access(self) -> AccessEdit:
+        """Users, ACLs and quotas, to be changed in place."""
+        if self._access is None:
+            self._access = AccessEdit(self._image.access)
+        return self._access
 
     def draft(self, topic_id: bytes) -> TopicDraft:
         """The topic, to be changed in place. DoesNotFitError if there is none."""
@@ -188,6 +196,7 @@ class ImageEdit:
             replica_counts=self._counts.replicas.freeze(),
             directory_counts=self._counts.directories.freeze(),
             hosted=self._counts.hosted(),
+            access=self._image.access if self._access is None else self._access.freeze(),
         )
         return after, self._delta(after)
 

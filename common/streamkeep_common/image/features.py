@@ -15,7 +15,7 @@ from streamkeep_proto.v1.metadata_pb2 import DESCRIPTOR, MetadataRecord
 
 MIN_FEATURE_LEVEL = 3
 """A metadata log may begin at a lower one, and has been raised since."""
-MAX_FEATURE_LEVEL = 5
+MAX_FEATURE_LEVEL = 6
 
 COMPACTION_FEATURE_LEVEL = 4
 """From this level on a topic may keep the last value of each key: an older broker would delete by age."""
@@ -29,6 +29,10 @@ LISTENERS_FEATURE_LEVEL = 4
 TRANSACTIONS_FEATURE_LEVEL = 5
 """From this level on logs hold transactions: an older broker would serve their aborted records."""
 
+SECURITY_FEATURE_LEVEL = 6
+"""From this level on the metadata holds users, ACLs and quotas, and groups store their members'
+principals."""
+
 INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
 """The names that the cluster keeps for itself, each from its level on."""
 
@@ -36,6 +40,7 @@ FEATURE_LEVELS = {
     MIN_FEATURE_LEVEL: "topics with several replicas that move; brokers that are drained and removed",
     GROUPS_FEATURE_LEVEL: "consumer groups; compacted topics; several listeners a server",
     TRANSACTIONS_FEATURE_LEVEL: "transactions",
+    SECURITY_FEATURE_LEVEL: "users, ACLs and quotas",
 }
 """What each level that this build knows brings, for people."""
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from streamkeep_common.image.access import AccessImage
 from streamkeep_common.image.persistent_map import PersistentMap
 from streamkeep_proto.v1.metadata_pb2 import BrokerRecord, QuorumRecord
 
@@ -171,6 +172,7 @@ class ClusterImage:
     replica_counts: Mapping[int, int] = field(default_factory=dict)
     directory_counts: Mapping[bytes, int] = field(default_factory=dict)
     hosted: Mapping[int, PersistentMap[bytes, int]] = field(default_factory=dict)
+    access: AccessImage = field(default_factory=AccessImage)
 
     @property
     def cluster_epoch(self) -> int:

@@ -37,6 +37,7 @@ def to_records(image: ClusterImage) -> Iterator[MetadataRecord]:
     for broker_id, broker_epoch in sorted(image.removed_brokers.items()):
         yield MetadataRecord(broker=BrokerRecord(broker_id=broker_id, broker_epoch=broker_epoch))
         yield MetadataRecord(broker_removed=BrokerRemovedRecord(broker_id=broker_id))
+    yield from image.access.to_records()
     for topic in image.topics.values():
         yield from _topic_records(topic)
 

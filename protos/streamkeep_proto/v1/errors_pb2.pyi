@@ -204,6 +204,16 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     """The coordinator belongs to no cluster yet."""
     BROKER_NOT_EMPTY: _ErrorCode.ValueType  # 111
     """The broker cannot be removed: it is alive, or still has replicas."""
+    AUTHENTICATION_FAILED: _ErrorCode.ValueType  # 120
+    """--- security ---
+    The credentials are missing, wrong or expired, or TLS could not be established.
+    """
+    AUTHORIZATION_FAILED: _ErrorCode.ValueType  # 121
+    """The caller may not do this; the message names principal, operation and resource."""
+    UNKNOWN_USER: _ErrorCode.ValueType  # 122
+    """No user of that name."""
+    USER_EXISTS: _ErrorCode.ValueType  # 123
+    """A user of that name exists."""
     DELIVERY_TIMEOUT: _ErrorCode.ValueType  # 200
     """--- raised by the SDK, never sent ---
     The record was not acknowledged within delivery_timeout_ms.
@@ -389,6 +399,16 @@ NOT_INITIALIZED: ErrorCode.ValueType  # 110
 """The coordinator belongs to no cluster yet."""
 BROKER_NOT_EMPTY: ErrorCode.ValueType  # 111
 """The broker cannot be removed: it is alive, or still has replicas."""
+AUTHENTICATION_FAILED: ErrorCode.ValueType  # 120
+"""--- security ---
+The credentials are missing, wrong or expired, or TLS could not be established.
+"""
+AUTHORIZATION_FAILED: ErrorCode.ValueType  # 121
+"""The caller may not do this; the message names principal, operation and resource."""
+UNKNOWN_USER: ErrorCode.ValueType  # 122
+"""No user of that name."""
+USER_EXISTS: ErrorCode.ValueType  # 123
+"""A user of that name exists."""
 DELIVERY_TIMEOUT: ErrorCode.ValueType  # 200
 """--- raised by the SDK, never sent ---
 The record was not acknowledged within delivery_timeout_ms.

@@ -111,6 +111,10 @@ class MetadataRecord(_message.Message):
     PARTITION_CHANGES_FIELD_NUMBER: _builtins.int
     PARTITION_PLACEMENT_FIELD_NUMBER: _builtins.int
     BROKER_REMOVED_FIELD_NUMBER: _builtins.int
+    USER_FIELD_NUMBER: _builtins.int
+    ACL_FIELD_NUMBER: _builtins.int
+    ACL_REMOVED_FIELD_NUMBER: _builtins.int
+    QUOTA_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Nothing: the start of a term."""
@@ -171,6 +175,22 @@ class MetadataRecord(_message.Message):
     def broker_removed(self) -> Global___BrokerRemovedRecord:
         """A broker is no part of the cluster any more. From feature level 3 on."""
 
+    @_builtins.property
+    def user(self) -> Global___UserRecord:
+        """A user's password, or its deletion. From feature level 6 on, as are the next three."""
+
+    @_builtins.property
+    def acl(self) -> Global___AclRecord:
+        """A new ACL."""
+
+    @_builtins.property
+    def acl_removed(self) -> Global___AclRecord:
+        """An ACL is gone."""
+
+    @_builtins.property
+    def quota(self) -> Global___QuotaRecord:
+        """Replaces the quota of that principal and client id; one without limits deletes it."""
+
     def __init__(
         self,
         *,
@@ -189,12 +209,16 @@ class MetadataRecord(_message.Message):
         partition_changes: Global___PartitionChangesRecord | None = ...,
         partition_placement: Global___PartitionPlacementRecord | None = ...,
         broker_removed: Global___BrokerRemovedRecord | None = ...,
+        user: Global___UserRecord | None = ...,
+        acl: Global___AclRecord | None = ...,
+        acl_removed: Global___AclRecord | None = ...,
+        quota: Global___QuotaRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -859,3 +883,144 @@ class QuorumMember(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___QuorumMember: _TypeAlias = QuorumMember  # noqa: Y015
+
+@_typing.final
+class UserRecord(_message.Message):
+    """A user with its SCRAM-SHA-256 verifier (RFC 5802, RFC 7677). Only a name: the user is deleted."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    SALT_FIELD_NUMBER: _builtins.int
+    ITERATIONS_FIELD_NUMBER: _builtins.int
+    STORED_KEY_FIELD_NUMBER: _builtins.int
+    SERVER_KEY_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """Its principal is `User:` and this name."""
+    salt: _builtins.bytes
+    """16 to 64 random bytes."""
+    iterations: _builtins.int
+    """Of PBKDF2, at least 4096."""
+    stored_key: _builtins.bytes
+    """32 bytes."""
+    server_key: _builtins.bytes
+    """32 bytes."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        salt: _builtins.bytes = ...,
+        iterations: _builtins.int = ...,
+        stored_key: _builtins.bytes = ...,
+        server_key: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["iterations", b"iterations", "name", b"name", "salt", b"salt", "server_key", b"server_key", "stored_key", b"stored_key"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UserRecord: _TypeAlias = UserRecord  # noqa: Y015
+
+@_typing.final
+class AclRecord(_message.Message):
+    """One access rule."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    OPERATION_FIELD_NUMBER: _builtins.int
+    RESOURCE_TYPE_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    PREFIX_FIELD_NUMBER: _builtins.int
+    DENY_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
+    principal: _builtins.str
+    """`User:` and a name; `User:*` = everybody."""
+    operation: _builtins.str
+    """read, write, create, delete, alter, describe, cluster-action, idempotent-write or all."""
+    resource_type: _builtins.str
+    """topic, group, transactional-id or cluster."""
+    name: _builtins.str
+    """Of the resource; `*` = every one of that type. Empty for the cluster."""
+    prefix: _builtins.bool
+    """The rule covers every resource whose name starts with `name`."""
+    deny: _builtins.bool
+    """The rule forbids the operation, whatever other rules allow."""
+    host: _builtins.str
+    """The client's IP address, a network in CIDR notation, or `*`."""
+    def __init__(
+        self,
+        *,
+        principal: _builtins.str = ...,
+        operation: _builtins.str = ...,
+        resource_type: _builtins.str = ...,
+        name: _builtins.str = ...,
+        prefix: _builtins.bool = ...,
+        deny: _builtins.bool = ...,
+        host: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deny", b"deny", "host", b"host", "name", b"name", "operation", b"operation", "prefix", b"prefix", "principal", b"principal", "resource_type", b"resource_type"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AclRecord: _TypeAlias = AclRecord  # noqa: Y015
+
+@_typing.final
+class QuotaRecord(_message.Message):
+    """Limits that each server applies on its own."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    CLIENT_ID_FIELD_NUMBER: _builtins.int
+    PRODUCE_BYTES_PER_S_FIELD_NUMBER: _builtins.int
+    FETCH_BYTES_PER_S_FIELD_NUMBER: _builtins.int
+    REQUESTS_PER_S_FIELD_NUMBER: _builtins.int
+    CONNECTIONS_FIELD_NUMBER: _builtins.int
+    principal: _builtins.str
+    """`User:` and a name; `User:*` = the default for each principal; empty = all principals together."""
+    client_id: _builtins.str
+    """`*` = the default for each client id; empty = all client ids together."""
+    produce_bytes_per_s: _builtins.int
+    """Bytes of batches accepted a second."""
+    fetch_bytes_per_s: _builtins.int
+    """Bytes of batches sent a second."""
+    requests_per_s: _builtins.int
+    """Calls, new streams and produce requests a second."""
+    connections: _builtins.int
+    """Produce and fetch streams that are served at once."""
+    def __init__(
+        self,
+        *,
+        principal: _builtins.str = ...,
+        client_id: _builtins.str = ...,
+        produce_bytes_per_s: _builtins.int | None = ...,
+        fetch_bytes_per_s: _builtins.int | None = ...,
+        requests_per_s: _builtins.int | None = ...,
+        connections: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_connections", b"_connections", "_fetch_bytes_per_s", b"_fetch_bytes_per_s", "_produce_bytes_per_s", b"_produce_bytes_per_s", "_requests_per_s", b"_requests_per_s", "connections", b"connections", "fetch_bytes_per_s", b"fetch_bytes_per_s", "produce_bytes_per_s", b"produce_bytes_per_s", "requests_per_s", b"requests_per_s"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_connections", b"_connections", "_fetch_bytes_per_s", b"_fetch_bytes_per_s", "_produce_bytes_per_s", b"_produce_bytes_per_s", "_requests_per_s", b"_requests_per_s", "client_id", b"client_id", "connections", b"connections", "fetch_bytes_per_s", b"fetch_bytes_per_s", "principal", b"principal", "produce_bytes_per_s", b"produce_bytes_per_s", "requests_per_s", b"requests_per_s"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__connections: _TypeAlias = _typing.Literal["connections"]  # noqa: Y015
+    _WhichOneofArgType__connections: _TypeAlias = _typing.Literal["_connections", b"_connections"]  # noqa: Y015
+    _WhichOneofReturnType__fetch_bytes_per_s: _TypeAlias = _typing.Literal["fetch_bytes_per_s"]  # noqa: Y015
+    _WhichOneofArgType__fetch_bytes_per_s: _TypeAlias = _typing.Literal["_fetch_bytes_per_s", b"_fetch_bytes_per_s"]  # noqa: Y015
+    _WhichOneofReturnType__produce_bytes_per_s: _TypeAlias = _typing.Literal["produce_bytes_per_s"]  # noqa: Y015
+    _WhichOneofArgType__produce_bytes_per_s: _TypeAlias = _typing.Literal["_produce_bytes_per_s", b"_produce_bytes_per_s"]  # noqa: Y015
+    _WhichOneofReturnType__requests_per_s: _TypeAlias = _typing.Literal["requests_per_s"]  # noqa: Y015
+    _WhichOneofArgType__requests_per_s: _TypeAlias = _typing.Literal["_requests_per_s", b"_requests_per_s"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__connections) -> _WhichOneofReturnType__connections | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__fetch_bytes_per_s) -> _WhichOneofReturnType__fetch_bytes_per_s | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__produce_bytes_per_s) -> _WhichOneofReturnType__produce_bytes_per_s | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__requests_per_s) -> _WhichOneofReturnType__requests_per_s | None: ...
+
+Global___QuotaRecord: _TypeAlias = QuotaRecord  # noqa: Y015

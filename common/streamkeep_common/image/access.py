@@ -1,0 +1,150 @@
+"""The users, ACLs and quotas of an image, and their records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from streamkeep_proto.v1.metadata_pb2 import AclRecord, MetadataRecord, QuotaRecord, UserRecord
+
+QUOTA_LIMITS = ("produce_bytes_per_s", "fetch_bytes_per_s", "requests_per_s", "connections")
+
+
+class ScramVerifier(NamedTuple):
+    """What a server keeps of a SCRAM-SHA-256 password (RFC 5802, section 3)."""
+
+    salt: bytes
+    iterations: int
+    stored_key: bytes
+    server_key: bytes
+
+    @classmethod
+    def from_record(cls, record: UserRecord) -> ScramVerifier | None:
+        """None if the record deletes the user."""
+        verifier = cls(record.salt, record.iterations, record.stored_key, record.server_key)
+        return verifier if any(verifier) else None
+
+    def __repr__(self) -> str:
+        return "ScramVerifier(<secret>)"
+
+
+class Acl(NamedTuple):
+    """Allows, or with `deny` forbids, one operation: `Acl("User:alice", "write", "topic", "orders")`.
+
+    `operation` is read, write, create, delete, alter, describe, cluster-action, idempotent-write or all.
+    `resource_type` is topic, group, transactional-id or cluster; the cluster has no name. The name `*` and
+    the principal `User:*` match all. With `prefix` the rule covers every name that starts with `name`. `host`
+    is an IP address, a network such as `10.0.0.0/8`, or `*`.
+    """
+
+    principal: str
+    operation: str
+    resource_type: str
+    name: str = ""
+    prefix: bool = False
+    deny: bool = False
+    host: str = "*"
+
+    def __str__(self) -> str:
+        resource = self.resource_type + " prefix" * self.prefix + (f" {self.name!r}" if self.name else "")
+        origin = "" if self.host == "*" else f" from {self.host}"
+        return f"{'deny' if self.deny else 'allow'} {self.principal} {self.operation} on {resource}{origin}"
+
+
+class Quota(NamedTuple):
+    """Limits that each server applies to a principal, a client id, or both; None = not limited here.
+
+    An empty `principal` or `client_id` means that all of them share the limits. `User:*` and `*` are
+    defaults: each principal or client id gets the limits for itself.
+    """
+
+    principal: str = ""
+    client_id: str = ""
+    produce_bytes_per_s: int | None = None
+    fetch_bytes_per_s: int | None = None
+    requests_per_s: int | None = None
+    connections: int | None = None
+
+
+def acl_from_record(record: AclRecord) -> Acl:
+    return Acl._make(getattr(record, name) for name in Acl._fields)
+
+
+def acl_to_record(acl: Acl) -> AclRecord:
+    return AclRecord(**acl._asdict())
+
+
+def quota_from_record(record: QuotaRecord) -> Quota:
+    return Quota(
+        record.principal, record.client_id, *(getattr(record, name) or None for name in QUOTA_LIMITS)
+    )
+
+
+def quota_to_record(quota: Quota) -> QuotaRecord:
+    return QuotaRecord(**quota._asdict())
+
+
+@dataclass(frozen=True, slots=True)
+class AccessImage:
+    """Users by name, ACLs by principal, quotas by principal and client id.
+
+    Images share this object until one of the three changes, so `is` tells whether a cached decision is valid.
+    """
+
+    users: Mapping[str, ScramVerifier] = field(default_factory=dict)
+    acls: Mapping[str, frozenset[Acl]] = field(default_factory=dict)
+    quotas: Mapping[tuple[str, str], Quota] = field(default_factory=dict)
+
+    def has_acl(self, acl: Acl) -> bool:
+        return acl in self.acls.get(acl.principal, ())
+
+    def sorted_acls(self) -> Iterator[Acl]:
+        for principal in sorted(self.acls):
+            yield from sorted(self.acls[principal])
+
+    def to_records(self) -> Iterator[MetadataRecord]:
+        for name, verifier in sorted(self.users.items()):
+            yield MetadataRecord(user=UserRecord(name=name, **verifier._asdict()))
+        for acl in self.sorted_acls():
+            yield MetadataRecord(acl=acl_to_record(acl))
+        for key in sorted(self.quotas):
+            yield MetadataRecord(quota=quota_to_record(self.quotas[key]))
+
+
+class AccessEdit:
+    """Collects changes to an AccessImage."""
+
+    def __init__(self, base: AccessImage) -> None:
+        self._base = base
+        self._users = dict(base.users)
+        self._quotas = dict(base.quotas)
+        self._changed_acls: dict[str, set[Acl]] = {}
+
+    def set_user(self, record: UserRecord) -> None:
+        if verifier := ScramVerifier.from_record(record):
+            self._users[record.name] = verifier
+        else:
+            self._users.pop(record.name, None)
+
+    def add_acl(self, record: AclRecord) -> None:
+        self._acls_of(record.principal).add(acl_from_record(record))
+
+    def remove_acl(self, record: AclRecord) -> None:
+        self._acls_of(record.principal).discard(acl_from_record(record))
+
+    def set_quota(self, record: QuotaRecord) -> None:
+        key, quota = (record.principal, record.client_id), quota_from_record(record)
+        if quota == Quota(*key):
+            self._quotas.pop(key, None)
+        else:
+            self._quotas[key] = quota
+
+    def freeze(self) -> AccessImage:
+        merged = {**self._base.acls, **{key: frozenset(acls) for key, acls in self._changed_acls.items()}}
+        return AccessImage(self._users, {key: acls for key, acls in merged.items() if acls}, self._quotas)
+
+    def _acls_of(self, principal: str) -> set[Acl]:
+        if principal not in self._changed_acls:
+            self._changed_acls[principal] = set(self._base.acls.get(principal, ()))
+        return self._changed_acls[principal]
