@@ -202,7 +202,11 @@ class GroupConsumer(ConsumerBase):
             self._in_hand.setdefault(batch.topic_partition, batch.offsets[0])
             if self._commits is not None:
                 self._commits.uncommitted.hand_out(
-                    batch.topic_partition, batch.source, batch.offsets[0], batch.offsets[-1] + 1
+                    batch.topic_partition,
+                    batch.source,
+                    batch.offsets[0],
+                    batch.offsets[-1] + 1,
+                    now_s=self._client.clock.monotonic(),
                 )
         if group is not None:
             group.hand_out(self._in_hand)

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import InvalidTransactionStateError, StreamkeepError
 
 
 class Span(NamedTuple):
@@ -21,6 +21,8 @@ class Span(NamedTuple):
     source: object
     start: int
     end: int
+    since_s: float
+    """When the first of them was handed out."""
 
 
 class _Drop(NamedTuple):
@@ -41,11 +43,23 @@ class Uncommitted:
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
 
-    def hand_out(self, partition: TopicPartition, source: object, start: int, end: int) -> None:
+    def hand_out(
+        self, partition: TopicPartition, source: object, start: int, end: int, *, now_s: float
+    ) -> None:
         known = self._spans.get(partition)
-        if known is not None and known.source is source:
-            start = min(start, known.start)
-        self._spans[partition] = Span(source, start, end)
+        since_s = now_s
+        if known is not None and known.source is source and known.start < start:
+            start = known.start
+            since_s = known.since_s if known.start < known.end else now_s
+        self._spans[partition] = Span(source, start, end, since_s)
+
+    def missed_abort(self, at_s: float) -> None:
+        """A producer that did not know this consumer yet aborted then, and so could not rewind it. Committing
+        the positions would skip the records whose results that abort dropped."""
+        if any(span.start < span.end and span.since_s <= at_s for span in self._spans.values()):
+            self.conflict = InvalidTransactionStateError(
+                "its offsets include records that were read before the last abort; they are handed out again"
+            )
 
     def committed(self, partition: TopicPartition, offset: int) -> None:
         known = self._spans.get(partition)

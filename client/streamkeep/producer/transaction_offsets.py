@@ -1,16 +1,37 @@
-"""The offsets that one transaction commits for one consumer."""
+"""The consumers of a transactional producer, and the offsets that one transaction commits for each."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 from streamkeep.groups.offsets import CommittedOffset, topic_offsets
 from streamkeep.producer.transaction_session import TransactionSession
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.seams.clock import Clock
 
 if TYPE_CHECKING:
     from streamkeep.consumer.transactional import TransactionalConsumer
+
+
+class NamedConsumers:
+    """The consumers that any transaction of one producer has named. An abort rewinds them all."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._consumers: WeakKeyDictionary[TransactionalConsumer, None] = WeakKeyDictionary()
+        self._aborted_at_s: float | None = None
+
+    def add(self, consumer: TransactionalConsumer) -> None:
+        if consumer not in self._consumers and self._aborted_at_s is not None:
+            consumer._checked_commits().uncommitted.missed_abort(self._aborted_at_s)
+        self._consumers[consumer] = None
+
+    def rewind(self) -> None:
+        self._aborted_at_s = self._clock.monotonic()
+        for consumer in list(self._consumers):
+            consumer._rewind()
 
 
 class TransactionOffsets:

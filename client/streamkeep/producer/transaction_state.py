@@ -12,10 +12,9 @@ import asyncio
 from collections.abc import Callable
 from enum import Enum, auto
 from typing import TYPE_CHECKING
-from weakref import WeakKeyDictionary
 
 from streamkeep.producer.options import ProducerOptions
-from streamkeep.producer.transaction_offsets import TransactionOffsets
+from streamkeep.producer.transaction_offsets import NamedConsumers, TransactionOffsets
 from streamkeep.producer.transaction_session import TransactionSession
 from streamkeep.producer.transactional_sender import TransactionalSender, aborted_by
 from streamkeep_common.client_log import get_logger
@@ -49,8 +48,7 @@ class Phase(Enum):
 
 
 class TransactionState:
-    """`consumers` are those that any transaction of the producer has named; an abort rewinds them all.
-    `on_closed` is called when the transaction takes no more records."""
+    """`on_closed` is called when the transaction takes no more records."""
 
     def __init__(
         self,
@@ -58,7 +56,7 @@ class TransactionState:
         sender: TransactionalSender,
         options: ProducerOptions,
         *,
-        consumers: WeakKeyDictionary[TransactionalConsumer, None],
+        consumers: NamedConsumers,
         began_s: float,
         on_closed: Callable[[], None],
     ) -> None:
@@ -94,7 +92,7 @@ class TransactionState:
         offsets = self._offsets.setdefault(new.member.group, new)
         if offsets.consumer is not consumer:
             raise ValueError(f"the transaction already commits for another consumer of '{new.member.group}'")
-        self._consumers[consumer] = None
+        self._consumers.add(consumer)
         return offsets
 
     def fail(self, error: StreamkeepError | None = None) -> None:
@@ -206,7 +204,6 @@ class TransactionState:
 
     def _aborted(self, why: StreamkeepError) -> None:
         self.phase, self._why_aborted = Phase.ABORTED, why
-        for consumer in list(self._consumers):
-            consumer._rewind()
+        self._consumers.rewind()
         for offsets in self._offsets.values():
             offsets.ended(is_committed=False)

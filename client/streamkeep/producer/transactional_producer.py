@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import asyncio
 from typing import TYPE_CHECKING, Any
-from weakref import WeakKeyDictionary
 
 from streamkeep.producer.encoding_producer import EncodingProducer
 from streamkeep.producer.sender import Sender
+from streamkeep.producer.transaction_offsets import NamedConsumers
 from streamkeep.producer.transaction_session import TransactionSession
 from streamkeep.producer.transaction_state import Phase, TransactionState
 from streamkeep.producer.transactional_sender import TransactionalSender
@@ -32,7 +32,7 @@ class TransactionalProducer(EncodingProducer):
             TransactionSession(self._client, self._options) if self._options.transactional_id else None
         )
         self._latest: TransactionState | None = None
-        self._consumers: WeakKeyDictionary[TransactionalConsumer, None] = WeakKeyDictionary()
+        self._consumers = NamedConsumers(self._clock)
         self._beginning = asyncio.Lock()
 
     async def start(self) -> None:

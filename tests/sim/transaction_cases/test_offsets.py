@@ -198,3 +198,33 @@ async def test_a_backlog_of_small_batches_comes_in_few_rounds_that_stop_at_an_un
     assert consumer.metrics().records_undecodable == 1
     with pytest.raises(ValueError, match="max_records"):
         await consumer.next_batches(max_records=0)
+
+
+@pytest.mark.parametrize("failing_turns", [{0}, {0, 1, 2}, {1}, {0, 4}])
+def test_an_abort_before_the_consumer_was_ever_named_loses_no_input(failing_turns):
+    async def story(stage):
+        values = await stage.fill(5)
+        consumer, producer = await stage.member(idle_timeout_ms=500), await stage.producer()
+        turn = 0
+        async for record in consumer:
+            with suppress(LookupError, errors.TransactionAbortedError):
+                async with producer.transaction() as transaction:
+                    await transaction.send("out", record.value)
+                    if turn in failing_turns:
+                        raise LookupError
+                    transaction.commit_offsets(consumer)
+            turn += 1
+        assert await stage.read() == values
+
+    play(story)
+
+
+@staged()
+async def test_an_abort_does_not_concern_records_that_were_read_after_it(stage):
+    await stage.fill(1)
+    consumer, producer = await stage.member(), await stage.producer()
+    await (await producer.begin_transaction()).abort()
+    record = await anext(consumer)
+    async with producer.transaction() as transaction:
+        transaction.commit_offsets(consumer)
+    assert await stage.offsets() == {record.partition: 1}

@@ -56,7 +56,9 @@ class Member(LoopConsumer):
                 fetcher.seek(reader, offset)
             # Transactions refuse the offset of a regained partition until the program has read from it
             # again. A task commits its time for quiet partitions too.
-            self._checked_commits().uncommitted.hand_out(partition, reader.mark, offset, offset)
+            self._checked_commits().uncommitted.hand_out(
+                partition, reader.mark, offset, offset, now_s=self._client.clock.monotonic()
+            )
 
     @property
     def member_id(self) -> str:
