@@ -1,7 +1,7 @@
 """Keeping one long stream to one broker alive: two tasks on it, and an ear for silence.
 
 A stopped process keeps its connections open, so silence says more than a broken stream does. Brokers send
-a heartbeat on every idle stream at least every 500 ms.
+a heartbeat on every idle stream at least every 500 ms, unless the last one announced a longer pause.
 """
 
 from __future__ import annotations

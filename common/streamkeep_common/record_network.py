@@ -14,7 +14,14 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from google.protobuf.message import Message
 
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.methods import BROKER_SERVICE, FETCH, FIND_RECORD_PORT, PRODUCE, REPLICATE
+from streamkeep_common.methods import (
+    BROKER_SERVICE,
+    FETCH,
+    FIND_RECORD_PORT,
+    MEMBER_SESSION,
+    PRODUCE,
+    REPLICATE,
+)
 from streamkeep_common.seams import (
     CallInfo,
     Channel,
@@ -35,7 +42,8 @@ from streamkeep_proto.v1.broker_pb2 import FindRecordPortRequest, FindRecordPort
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
-RECORD_STREAMS: Final = (PRODUCE, FETCH, REPLICATE)
+RECORD_STREAMS: Final = (PRODUCE, FETCH, REPLICATE, MEMBER_SESSION)
+"""Sessions of group members carry no records, but thousands of commits and heartbeats a second."""
 
 FIND_TIMEOUT_S: Final = 3.0
 AVOIDED_S: Final = 60.0

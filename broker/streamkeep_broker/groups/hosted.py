@@ -213,7 +213,8 @@ class HostedGroups:
         member = group.members[member_id]
         reason = presence.why_gone(member, self._clock.monotonic(), self._rules.grace_ms / 1000)
         if reason is None:
-            self._try(partial(self._release, group, member, presence.released(member)), f"{group_name} waits")
+            if released := presence.released(member):
+                self._try(partial(self._release, group, member, released), f"{group_name} waits")
         elif self._try(partial(self._remove, group, member, reason), f"{member_id} stays in {group_name}"):
             _logger.info(
                 "member %s of %s is gone: %s", member_id, group_name, LeaveReason.Name(reason).lower()

@@ -16,7 +16,13 @@ from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.positions import check_isolation
 from streamkeep_broker.replication.read_failures import read_failure
 from streamkeep_broker.services.fetch_session import MAX_SUBSCRIPTIONS, FetchSession, Subscription
-from streamkeep_broker.services.limits import CLIENT_HEARTBEAT_S, SLICES_AT_ONCE
+from streamkeep_broker.services.limits import (
+    CLIENT_HEARTBEAT_S,
+    IDLE_AFTER_S,
+    SLICES_AT_ONCE,
+    SLOW_HEARTBEAT_S,
+    STARTS_AT_ONCE,
+)
 from streamkeep_broker.services.slice_response import RESPONSE_BYTES, ResponseBuilder
 from streamkeep_broker.services.stream_service import StreamService, send_in_time
 from streamkeep_broker.streams import AutoResetEvent, run_halves
@@ -31,12 +37,10 @@ from streamkeep_proto.v1.broker_pb2 import (
     FetchStart,
 )
 
-STARTS_AT_ONCE = 20
-"""Subscriptions started before other tasks get a turn: logs of a new topic may have to be created first."""
-
 FetchServerStream = ServerStream[FetchRequest, FetchResponse]
 
 _UNCONFIRMED = FetchResponse(leadership_unconfirmed=True).SerializeToString()
+_SLOW_HEARTBEAT = FetchResponse(next_heartbeat_ms=round(SLOW_HEARTBEAT_S * 1_000)).SerializeToString()
 
 
 class Observer(Protocol):
@@ -113,7 +117,9 @@ class FetchStream:
         self._endings_sent = AutoResetEvent()
         self._reading = True
         self._news_due = 0.0
-        self._sent_at = service.clock.monotonic()
+        self._sent_at = self._busy_at = service.clock.monotonic()
+        self._may_slow_down = False
+        self._is_slow = False
 
     async def run(self) -> None:
         """Returns when the stream is over, leaving no reader behind."""
@@ -132,7 +138,8 @@ class FetchStream:
         subscription = self._session.get(subscription_id)
         if subscription is not None:
             self._session.moved(subscription)
-            if subscription.ready:
+            if subscription.ready or self._is_slow:
+                self._is_slow = False
                 self._to_write.set()
 
     def end(self, subscription_id: int, error: StreamkeepError) -> None:
@@ -164,6 +171,7 @@ class FetchStream:
             self._to_write.set()
 
     async def _take(self, request: FetchRequest) -> None:
+        self._may_slow_down |= request.allows_slow_heartbeats
         try:
             if len(request.start) > MAX_SUBSCRIPTIONS:
                 raise InvalidRequestError(f"a request starts at most {MAX_SUBSCRIPTIONS} subscriptions")
@@ -227,18 +235,23 @@ class FetchStream:
     @property
     def _beat_s(self) -> float:
         """The seconds until the next heartbeat is due."""
-        return self._sent_at + CLIENT_HEARTBEAT_S - self._service.clock.monotonic()
+        interval_s = SLOW_HEARTBEAT_S if self._is_slow else CLIENT_HEARTBEAT_S
+        return self._sent_at + interval_s - self._service.clock.monotonic()
 
     async def _send(self, response: ResponseBuilder) -> None:
+        now_s = self._service.clock.monotonic()
         doubt = _UNCONFIRMED if self._service.unconfirmed() else b""
-        await send_in_time(self._stream, response.finish(doubt))
+        if response.size_bytes or doubt or self._session.has_watermark_updates:
+            self._busy_at = now_s
+        self._is_slow = self._may_slow_down and now_s - self._busy_at >= IDLE_AFTER_S
+        await send_in_time(self._stream, response.finish(_SLOW_HEARTBEAT if self._is_slow else doubt))
         self._endings_sent.set()
         self._sent_at = self._service.clock.monotonic()
 
     async def _send_endings(self) -> None:
         """In a message of their own, not put together from pieces: they may name the address of a server,
         which is another one for each listener."""
-        endings, self._endings = self._endings, []
+        endings, self._endings, self._is_slow = self._endings, [], False
         await send_in_time(self._stream, FetchResponse(partitions=endings))
         self._endings_sent.set()
 

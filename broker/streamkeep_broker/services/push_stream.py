@@ -25,7 +25,7 @@ from streamkeep_broker.services.followed import (
     read_from,
     restart,
 )
-from streamkeep_broker.services.limits import SLICES_AT_ONCE
+from streamkeep_broker.services.limits import SLICES_AT_ONCE, STARTS_AT_ONCE
 from streamkeep_broker.services.push_session import MAX_FOLLOWED, PushSession, PushSubscription
 from streamkeep_broker.services.slice_response import ResponseBuilder
 from streamkeep_broker.streams import AutoResetEvent, run_halves
@@ -168,9 +168,11 @@ class PushStream:
 
     async def _take(self, request: ReplicateRequest) -> None:
         try:
-            for start in request.start:
+            for number, start in enumerate(request.start, start=1):
                 await self._start(start)
                 self._heard_at = self._clock.monotonic()  # how long that took says nothing of the follower
+                if number % STARTS_AT_ONCE == 0:  # the follower gives up unless it hears something meanwhile
+                    await asyncio.sleep(0)
             for ack in request.acks:
                 self._acknowledge(ack)
         except InvalidRequestError as error:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from typing import NamedTuple, Protocol
 
-from streamkeep.broker_streams import RECONNECT, LeadershipChecks, hold
+from streamkeep.broker_streams import RECONNECT, STILL_SILENT_S, LeadershipChecks, hold
 from streamkeep.client import Client
 from streamkeep.connections import Purpose
 from streamkeep.consumer.partition_reader import NOT_SUBSCRIBED, PartitionReader
@@ -75,6 +75,7 @@ class FetchLink:
         self._to_credit: dict[PartitionReader, None] = {}
         self._to_stop: list[int] = []
         self._leaving = False
+        self._next_heartbeat_s = 0.0
         self._leadership_checks = LeadershipChecks(client.clock)
         self._woken = asyncio.Event()
         self._reconnecting = Reconnecting(
@@ -125,6 +126,7 @@ class FetchLink:
 
     def hear(self, message: FetchResponse) -> None:
         self._reconnecting.proven()
+        self._next_heartbeat_s = self._client.clock.monotonic() + message.next_heartbeat_ms / 1_000
         for fetched in message.partitions:
             self._hear_of(fetched)
         if message.HasField("closing"):
@@ -135,7 +137,7 @@ class FetchLink:
             self._events.on_trouble(self.address)
 
     def on_silence(self) -> None:
-        if self._subscriptions:
+        if self._subscriptions and self._client.clock.monotonic() >= self._next_heartbeat_s + STILL_SILENT_S:
             self._events.on_trouble(self.address)
 
     def _hear_of(self, fetched: FetchedPartition) -> None:
@@ -168,6 +170,7 @@ class FetchLink:
             start = reader.subscribe(self._events.next_subscription(), **place._asdict())
             self._subscriptions[start.subscription] = reader
             request.start.append(start)
+            request.allows_slow_heartbeats = True
         self._to_start.clear()
         for reader in self._to_credit:
             credit_bytes = reader.take_credit()

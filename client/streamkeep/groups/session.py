@@ -45,6 +45,9 @@ LEAVE_S = 1.0
 """So long a member waits to hear that it has left. The host notices by itself, too."""
 SILENT_S = 2.0
 """A host that does not answer for so long has stopped, or cannot be reached here: ask who it is by now."""
+SLOW_OPENING_S = 6.0
+"""Replaces SILENT_S after a stream did not even open in time. Where a firewall drops packets to the record
+port, falling back to gRPC takes a second for each address of the host."""
 
 _NO_MEMBER = (UnknownMemberError, FencedMemberEpochError)
 """The host does not have this member, or has given its partitions to others. It may join anew."""
@@ -97,6 +100,8 @@ class MemberSession:
         self._stream: MemberStream | None = None
         self._asked_s: float | None = None
         """When the host was asked first for what it has not answered."""
+        self._is_opening = False
+        self._patience_s = SILENT_S
 
     @property
     def is_running(self) -> bool:
@@ -206,7 +211,9 @@ class MemberSession:
         request.CopyFrom(self._request)
         beat_s = self._asked_s = self._client.clock.monotonic()
         self._outbox.begin()
+        self._is_opening = True
         await stream.send(MemberRequest(join=self.membership.join(request, beat_s)))
+        self._is_opening = False
         while True:
             self._woken.clear()
             if self.is_accepted:
@@ -246,7 +253,7 @@ class MemberSession:
             timer.cancel()
 
     def hear(self, message: MemberResponse) -> None:
-        self._asked_s = None
+        self._asked_s, self._patience_s = None, SILENT_S
         if message.HasField("accepted"):
             self.membership.accepted(message.accepted)
             self.is_accepted = True
@@ -263,8 +270,9 @@ class MemberSession:
         self._program.on_session()
 
     def on_silence(self) -> None:
-        if self._asked_s is None or self._client.clock.monotonic() - self._asked_s < SILENT_S:
+        if self._asked_s is None or self._client.clock.monotonic() - self._asked_s < self._patience_s:
             return
+        self._patience_s = SLOW_OPENING_S if self._is_opening else SILENT_S
         self._end = UnavailableError(f"the host of group '{self._request.group}' has not answered")
         if self._stream is not None:
             self._stream.cancel()

@@ -402,6 +402,9 @@ class FetchRequest(_message.Message):
     START_FIELD_NUMBER: _builtins.int
     CREDIT_FIELD_NUMBER: _builtins.int
     STOP_FIELD_NUMBER: _builtins.int
+    ALLOWS_SLOW_HEARTBEATS_FIELD_NUMBER: _builtins.int
+    allows_slow_heartbeats: _builtins.bool
+    """The client honours FetchResponse.next_heartbeat_ms. Once set, it holds for the rest of the stream."""
     @_builtins.property
     def start(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchStart]:
         """Partitions to read from now on."""
@@ -420,10 +423,11 @@ class FetchRequest(_message.Message):
         start: _abc.Iterable[Global___FetchStart] | None = ...,
         credit: _abc.Iterable[Global___FetchCredit] | None = ...,
         stop: _abc.Iterable[_builtins.int] | None = ...,
+        allows_slow_heartbeats: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["credit", b"credit", "start", b"start", "stop", b"stop"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["allows_slow_heartbeats", b"allows_slow_heartbeats", "credit", b"credit", "start", b"start", "stop", b"stop"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -515,15 +519,18 @@ Global___FetchCredit: _TypeAlias = FetchCredit  # noqa: Y015
 
 @_typing.final
 class FetchResponse(_message.Message):
-    """No partitions and no closing: a heartbeat, at least every 500 ms."""
+    """No partitions and no closing: a heartbeat, at least every 500 ms unless next_heartbeat_ms says otherwise."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     PARTITIONS_FIELD_NUMBER: _builtins.int
     CLOSING_FIELD_NUMBER: _builtins.int
     LEADERSHIP_UNCONFIRMED_FIELD_NUMBER: _builtins.int
+    NEXT_HEARTBEAT_MS_FIELD_NUMBER: _builtins.int
     leadership_unconfirmed: _builtins.bool
     """As in ProduceResponse."""
+    next_heartbeat_ms: _builtins.int
+    """The stream is idle, and the next message may take this long. Only with allows_slow_heartbeats."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchedPartition]:
         """News of some of the partitions being read."""
@@ -538,10 +545,11 @@ class FetchResponse(_message.Message):
         partitions: _abc.Iterable[Global___FetchedPartition] | None = ...,
         closing: Global___Closing | None = ...,
         leadership_unconfirmed: _builtins.bool = ...,
+        next_heartbeat_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing", "leadership_unconfirmed", b"leadership_unconfirmed", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing", "leadership_unconfirmed", b"leadership_unconfirmed", "next_heartbeat_ms", b"next_heartbeat_ms", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -133,8 +133,8 @@ class BrokerServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def FindRecordPort(self, request, context):
-        """Where this broker serves Produce, Fetch and Replicate over plain connections, too. The SDK and other brokers
-        prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
+        """Where this broker serves Produce, Fetch, Replicate and MemberSession over plain connections, too. The SDK and
+        other brokers prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

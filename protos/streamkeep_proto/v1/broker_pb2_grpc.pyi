@@ -55,8 +55,8 @@ class BrokerServiceStub:
     DescribeLogDirs: _grpc.UnaryUnaryMultiCallable[_broker_pb2.DescribeLogDirsRequest, _broker_pb2.DescribeLogDirsResponse]
     """State and contents of this broker's log directories."""
     FindRecordPort: _grpc.UnaryUnaryMultiCallable[_broker_pb2.FindRecordPortRequest, _broker_pb2.FindRecordPortResponse]
-    """Where this broker serves Produce, Fetch and Replicate over plain connections, too. The SDK and other brokers
-    prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
+    """Where this broker serves Produce, Fetch, Replicate and MemberSession over plain connections, too. The SDK and
+    other brokers prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
     """
 
 @_typing.type_check_only
@@ -82,8 +82,8 @@ class BrokerServiceAsyncStub(BrokerServiceStub):
     DescribeLogDirs: _aio.UnaryUnaryMultiCallable[_broker_pb2.DescribeLogDirsRequest, _broker_pb2.DescribeLogDirsResponse]  # type: ignore[assignment]
     """State and contents of this broker's log directories."""
     FindRecordPort: _aio.UnaryUnaryMultiCallable[_broker_pb2.FindRecordPortRequest, _broker_pb2.FindRecordPortResponse]  # type: ignore[assignment]
-    """Where this broker serves Produce, Fetch and Replicate over plain connections, too. The SDK and other brokers
-    prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
+    """Where this broker serves Produce, Fetch, Replicate and MemberSession over plain connections, too. The SDK and
+    other brokers prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
     """
 
 class BrokerServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -154,8 +154,8 @@ class BrokerServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _broker_pb2.FindRecordPortRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_broker_pb2.FindRecordPortResponse, _abc.Awaitable[_broker_pb2.FindRecordPortResponse]]:
-        """Where this broker serves Produce, Fetch and Replicate over plain connections, too. The SDK and other brokers
-        prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
+        """Where this broker serves Produce, Fetch, Replicate and MemberSession over plain connections, too. The SDK and
+        other brokers prefer these, since gRPC takes eight times as long for large messages; nobody else has to know them.
         """
 
 def add_BrokerServiceServicer_to_server(servicer: BrokerServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

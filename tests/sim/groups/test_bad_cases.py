@@ -2,12 +2,14 @@
 
 import asyncio
 import re
+from types import SimpleNamespace
 
 import pytest
 
 from streamkeep import Admin, Consumer, Producer, TopicPartition
 from streamkeep.errors import OffsetOutOfRangeError, UnknownGroupError
 from streamkeep.groups.hosts import find_hosts
+from streamkeep.groups.session import MemberSession
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
 from tests.sim.groups.story import few_offsets_partitions
 from tests.sim.seed_run import until
@@ -202,3 +204,38 @@ def test_commits_do_not_fail_when_the_host_hands_over():
             assert len(hosts) == 3
 
     on_cluster(story, nodes=3)
+
+
+def test_a_member_joins_although_its_stream_takes_seconds_to_open(monkeypatch):
+    """As behind a firewall that drops packets to the record port, until the stream falls back to gRPC."""
+    speak = MemberSession.speak
+
+    async def speak_late(session, stream):
+        async def send(request):
+            await asyncio.sleep(3 if request.HasField("join") else 0)
+            await stream.send(request)
+
+        await speak(session, SimpleNamespace(send=send, half_close=stream.half_close))
+
+    async def story(cluster, client):
+        member = SlowMember(cluster, "member")
+        await until(lambda: member.read_at, 20, "the member reads")
+
+    monkeypatch.setattr(MemberSession, "speak", speak_late)
+    on_cluster(story)
+
+
+def test_an_idle_reader_leaves_a_hung_leader_as_soon_as_there_is_another():
+    async def story(cluster, client):
+        async with Consumer(client) as consumer, Producer(client) as producer, Admin(client) as admin:
+            await consumer.assign([FIRST])
+            await anext(consumer)
+            await cluster.sleep(10)
+            leader = cluster.brokers[(await admin.describe_topic("t")).partitions[0].leader]
+            for other in (*cluster.brokers.values(), *cluster.coordinators.values()):
+                cluster.fabric.cut_both(leader.name, other.name)
+            cluster.fabric.cut_both(leader.name, "client")
+            await (await producer.send("t", b"next"))
+            assert (await asyncio.wait_for(anext(consumer), 0.6)).value == b"next"
+
+    on_cluster(story, nodes=3, records=1)

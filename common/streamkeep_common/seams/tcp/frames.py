@@ -17,6 +17,8 @@ from streamkeep_common.limits import KIB, MAX_MESSAGE_BYTES
 
 HEADER: Final = Struct("<IB")
 
+_FIRST_BUFFER_BYTES: Final = 2 * KIB
+"""Enough for a stream that idles, as thousands may. It gets the whole buffer when it first fills this."""
 _BUFFER_BYTES: Final = 64 * KIB
 _LARGE_BYTES: Final = 16 * KIB
 """A payload from this size on is received where it stays, if it has not come whole. Only messages have it."""
@@ -60,7 +62,7 @@ class FrameReader:
     __slots__ = ("_begin", "_believed_bytes", "_end", "_large", "_large_bytes", "_small")
 
     def __init__(self) -> None:
-        self._small = memoryview(bytearray(_BUFFER_BYTES))
+        self._small = memoryview(bytearray(_FIRST_BUFFER_BYTES))
         self._begin = self._end = 0  # of what is not taken yet, in `_small`; with a large payload, in that
         self._large: bytearray | None = None
         self._large_bytes = 0
@@ -81,6 +83,8 @@ class FrameReader:
         self._end += count
         if self._large is not None:
             return self._take_large(self._large)
+        if self._end == len(self._small) < _BUFFER_BYTES:
+            self._small = memoryview(bytearray(self._small).ljust(_BUFFER_BYTES, b"\0"))
         frames: list[Frame] = []
         while (frame := self._take_small()) is not None:
             frames.append(frame)

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from streamkeep_broker.services.fetch import STARTS_AT_ONCE
+from streamkeep_broker.services.limits import STARTS_AT_ONCE
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import FetchRequest, FetchStart
 from tests.unit.broker.clients import MIB, Fetcher, item, make_batch
@@ -83,3 +83,19 @@ async def test_who_has_half_closed_is_told_of_what_cannot_be_read(world: OneBrok
     await fetcher.start(TOPIC)
     await fetcher.stream.half_close()
     assert (await fetcher.until_error()).error.code == errors_pb2.CORRUPT_LOG
+
+
+@simulated
+async def test_idle_heartbeats_slow_down_only_if_allowed_and_never_delay_records(world: OneBroker) -> None:
+    await world.start()
+    fetcher = world.fetcher()
+    await fetcher.start(TOPIC)
+    assert max([await seconds_until_heard(world, fetcher) for _ in range(20)]) <= 0.5
+    await fetcher.stream.send(FetchRequest(allows_slow_heartbeats=True))
+    await fetcher.receive()
+    announced_s = fetcher.responses[-1].next_heartbeat_ms / 1_000
+    assert 0.5 < await seconds_until_heard(world, fetcher) <= announced_s + 0.1
+    await world.producer().produce(item(TOPIC, make_batch([b"a"])))
+    assert await seconds_until_heard(world, fetcher) <= 0.1
+    assert fetcher.values(1) == [b"a"]
+    assert await seconds_until_heard(world, fetcher) <= 0.5

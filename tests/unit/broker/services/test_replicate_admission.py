@@ -6,9 +6,9 @@ import pytest
 
 from streamkeep_common.seams import RpcError, Status
 from streamkeep_proto.v1 import errors_pb2
-from streamkeep_proto.v1.replication_pb2 import ReplicateRequest
+from streamkeep_proto.v1.replication_pb2 import FollowStart, ReplicateRequest
 from tests.unit.broker.replication.led import image
-from tests.unit.broker.services.pushing import THREE, TWO, Pushing, simulated
+from tests.unit.broker.services.pushing import THREE, TOPIC_ID, TWO, Pushing, simulated
 
 
 @pytest.mark.parametrize("wrong", ["leader", "cluster", "epoch", "broker"])
@@ -106,3 +106,18 @@ async def test_a_new_leader_epoch_ends_what_was_followed_under_the_old_one(world
     await follower.ack(1)
     await follower.receive()
     assert not pending.is_done
+
+
+@simulated
+async def test_a_follower_of_many_partitions_is_answered_before_all_are_started(world: Pushing) -> None:
+    await world.start(partitions=100)
+    follower = await world.follower()
+    epoch = world.partition.leader_epoch
+    starts = [
+        FollowStart(subscription=number + 1, topic_id=TOPIC_ID, partition=number, leader_epoch=epoch)
+        for number in range(100)
+    ]
+    await follower.send(ReplicateRequest(start=starts))
+    await follower.until(lambda: len(follower.pushes) == len(starts))
+    assert not any(push.HasField("end") for push in follower.pushes)
+    assert max(len(response.pushes) for response in follower.responses) < len(starts)
