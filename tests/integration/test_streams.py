@@ -10,6 +10,7 @@ import pytest
 from streamkeep.blocking import Admin, Producer
 from streamkeep.errors import OffsetOutOfRangeError, StreamkeepError, TransactionAbortedError
 from streamkeep.streams import App, ProcessingError, StateError, TopologyError, View, tumbling
+from streamkeep.streams.runtime import loading
 from streamkeep.streams.runtime.session import Session
 from streamkeep.testing import Cluster
 
@@ -195,3 +196,26 @@ def test_lost_offsets_state_or_input_stop_the_application(cluster, topic, damage
     with pytest.raises(error):
         counting(topic).run(cluster.bootstrap, until="end")
     assert counts(cluster, topic) == {"a": 1}
+
+
+def test_results_of_old_events_are_not_lost_to_retention_unnoticed(cluster, caplog):
+    source, short_lived = cluster.topic(), cluster.topic()
+    app = App(source)
+    events = app.stream(source, value=int, time=lambda time_ms: time_ms)
+    events.to(f"{source}-out")
+    events.to(short_lived)
+    send(cluster, source, "1357000000000")
+    app.run(cluster.bootstrap, until="end")
+    with Admin(cluster.bootstrap) as admin:
+        assert admin.describe_topic_settings(f"{source}-out")["retention_ms"].value == "-1"
+    (warning,) = [each for each in caplog.messages if "retention_ms" in each]
+    assert f"'{short_lived}'" in warning
+
+
+def test_a_view_sees_partitions_that_are_added(cluster, topic, monkeypatch):
+    monkeypatch.setattr(loading, "PARTITION_CHECK_S", 0.05)
+    with View(cluster.bootstrap, topic, key=str, value=str) as view, Admin(cluster.bootstrap) as admin:
+        admin.add_partitions(topic, 3)
+        send(cluster, topic, "old", keys=[b"a"], partition=0)
+        send(cluster, topic, "new", keys=[b"b"], partition=2)
+        until(lambda: dict(view) == {"a": "old", "b": "new"})

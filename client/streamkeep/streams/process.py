@@ -27,7 +27,7 @@ class Process(ABC, Generic[K, V, W]):
 
     @abstractmethod
     def on_record(self, value: V, /) -> Iterable[W] | None:
-        """Handle one record, and yield any number of results. Yield copies of mutable state."""
+        """Handle one record, and yield any number of results. Each is copied as it is yielded."""
 
     def on_timer(self) -> Iterable[W] | None:
         """Called when event time reaches the timer, before any later record of this key. It may yield."""

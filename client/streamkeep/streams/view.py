@@ -19,7 +19,7 @@ class View(Handle, Mapping[K, V]):
 
     `bootstrap` names coordinators or is a `streamkeep.blocking.Client`. The constructor returns when the
     topic is loaded. Reads never wait, and any thread may make them; they raise if the topic can no longer
-    be followed. Partitions that are added later are not seen. Use it with `with`, or `close` it.
+    be followed. Use it with `with`, or `close` it.
     """
 
     def __init__(self, bootstrap: Bootstrap, topic: str, *, key: Format[K], value: Format[V]) -> None:

@@ -1,7 +1,7 @@
 """Stateless steps, formats, aggregates and the error policy, through the test driver."""
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -10,6 +10,7 @@ import pytest
 from streamkeep.serializers import INT
 from streamkeep.streams import (
     App,
+    Process,
     ProcessingError,
     StateError,
     collect,
@@ -22,8 +23,10 @@ from streamkeep.streams import (
     most,
     total,
 )
+from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.messages import MAX_CHUNK_BYTES
+from streamkeep.streams.engine.reducers import FoldReducer
 
 
 @dataclass
@@ -213,3 +216,28 @@ def test_a_large_commit_is_repartitioned_in_bounded_chunks():
         send_batch(test, sent)
         assert [value for _, value in test.read("out", value=bytes)] == sent
         assert max(len(data) for _, data in test.read("a.in.in_order.keyed", value=bytes)) <= MAX_CHUNK_BYTES
+
+
+@dataclass
+class Cart(Process):
+    items: list[str] = field(default_factory=list)
+
+    def on_record(self, item):
+        self.items.append(item)
+        yield {"items": self.items}
+
+
+def test_a_result_shows_the_state_as_it_was_however_records_are_batched():
+    app = App("a")
+    app.stream("in", value=str).key_by(lambda _: "k").process(Cart).to("out")
+    with app.test() as test:
+        send_batch(test, [b"a", b"b"])
+        assert [value["items"] for _, value in test.read("out", value=dict)] == [["a"], ["a", "b"]]
+
+
+def test_a_later_step_may_keep_the_result_of_a_fold_that_changes_its_state_in_place():
+    reducer = FoldReducer(dict, lambda state, value: state["seen"].append(value) or state, None, None)
+    state = {"seen": [1]}
+    result = reducer.result(state)
+    reducer.add(state, Columns(["k"], [2], [0]), [0], None)
+    assert (result, state) == ({"seen": [1]}, {"seen": [1, 2]})

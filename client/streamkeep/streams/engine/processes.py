@@ -11,6 +11,7 @@ from streamkeep.streams.codecs import json_codec
 from streamkeep.streams.engine.columns import Columns, columns_of
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.operator import StatefulOperator
+from streamkeep.streams.engine.snapshots import snapshot
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.timers import Timers
 from streamkeep.streams.process import Process
@@ -52,7 +53,7 @@ class ProcessOperator(StatefulOperator):
             time = instance.now_ms = batch.times[index]
             try:
                 values = instance.on_record(batch.values[index]) or ()
-                self._results += [(instance.key, value, time, watermark) for value in values]
+                self._results += [(instance.key, snapshot(value), time, watermark) for value in values]
             except Exception as error:
                 self.fail(batch, index, error)
             # A record that is out of order can set a timer that is already due.
@@ -96,7 +97,8 @@ class ProcessOperator(StatefulOperator):
         time = instance.now_ms = instance.wake_ms
         instance.wake_ms = None
         try:
-            self._results += [(instance.key, value, time, watermark) for value in instance.on_timer() or ()]
+            values = instance.on_timer() or ()
+            self._results += [(instance.key, snapshot(value), time, watermark) for value in values]
         except Exception as error:
             self.fail(Columns([instance.key], [instance], [time]), 0, error)
 

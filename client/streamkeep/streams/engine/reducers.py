@@ -10,6 +10,7 @@ from typing import Any, get_origin
 
 from streamkeep.streams.aggregates import Aggregate
 from streamkeep.streams.engine.columns import Columns, picker
+from streamkeep.streams.engine.snapshots import snapshot
 from streamkeep.streams.errors import ProcessingError
 from streamkeep.streams.windows import WindowSpec
 
@@ -90,6 +91,9 @@ class FoldReducer(Reducer):
             return self._merge(self._start() if state is None else state, other)
         except Exception as error:
             raise _merge_failure(error) from error
+
+    def result(self, state: Any) -> Any:
+        return snapshot(state)
 
 
 class AggReducer(Reducer):

@@ -6,7 +6,6 @@ its input in the order of the watermarks.
 
 from __future__ import annotations
 
-from copy import deepcopy
 from functools import reduce
 from operator import itemgetter
 from types import GenericAlias
@@ -14,6 +13,7 @@ from typing import Any
 
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.snapshots import snapshot
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.timers import Timers
 from streamkeep.streams.engine.windowing import Result, WindowOperator
@@ -43,7 +43,7 @@ class SessionWindows(WindowOperator):
             if batch.times[index] + gap_ms + self.window.grace_ms <= watermark:
                 late.append(index)
             elif (session := self._add(keys[index], batch, index)) and self.window.emits_updates:
-                updates.append((keys[index], *deepcopy(session), session[1] - gap_ms))
+                updates.append((keys[index], *snapshot(session), session[1] - gap_ms))
         self.emit_results(closed, final=True)
         self.emit_results(updates, final=False)
         self.emit_late(batch, late)

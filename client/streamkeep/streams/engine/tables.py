@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from copy import deepcopy
 from typing import Any
 
 from streamkeep.streams.codecs import codec_of, json_codec, msgpack_codec, skipping_none
@@ -47,7 +46,6 @@ class AggregateTable(StatefulOperator):
             state = self._reducer.add(before, batch, indexes, self.fail)
             if state is not None or before is not None:
                 value, last = self._update(key, state), indexes[-1]
-                value = deepcopy(value) if every_update else value
                 updates.append((batch.keys[last], value, max(picker(indexes)(batch.times)), watermarks[last]))
         self.emit(columns_of(updates))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
@@ -12,6 +12,7 @@ from streamkeep.streams.engine.step import STATEFUL, Role
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.options import Options
 from streamkeep.streams.runtime.registry import Registry
+from streamkeep.streams.runtime.retention import RetentionWarnings, result_settings
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
 from streamkeep.streams.topology.about import About, about, check_compatible
 from streamkeep.streams.topology.graph import Graph
@@ -40,6 +41,7 @@ class Deployment:
     layout: Layout
     registry: Registry
     client_id: str
+    retention: RetentionWarnings = field(default_factory=RetentionWarnings)
 
     async def check_members(self, clock: Clock) -> None:
         """Raises TopologyError if the group has a member that runs something else."""
@@ -82,6 +84,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
             raise error
     if current != stored:
         await registry.record(current)
+    await deployment.retention.load(admin, layout)
     return deployment
 
 
@@ -105,10 +108,8 @@ async def _partition_counts(admin: Admin, topics: Iterable[str]) -> dict[str, in
 
 
 async def _written_topics(admin: Admin, layout: Layout) -> dict[str, dict[str, str]]:
-    """The settings of each. Results carry the times of their inputs, and so need their retention."""
-    sources = [await admin.describe_topic_settings(topic) for topic in layout.external]
-    retentions = [int(settings["retention_ms"].value) for settings in sources]
-    results = {"retention_ms": str(-1 if -1 in retentions else max(retentions))} if retentions else {}
+    """The settings of each."""
+    results = await result_settings(admin, layout)
     topics = {}
     for step in layout.graph.steps:
         if step.role in STATEFUL:

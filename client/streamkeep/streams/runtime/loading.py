@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from streamkeep.admin.admin import Admin
@@ -13,7 +14,10 @@ from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.streams.engine.store import Backend, MemoryBackend
 from streamkeep.streams.metrics import Metrics
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams.tasks import start_task
+
+PARTITION_CHECK_S = 5.0
 
 
 async def high_watermarks(client: Client, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
@@ -53,7 +57,7 @@ class TopicCopy:
         partitions = await self._consumer.partitions_for(self._topic)
         await self._consumer.assign(partitions)
         await self._read(await self._consumer.end_offsets(partitions))
-        self._following = start_task(self._read(None))
+        self._following = start_task(self._follow())
 
     def check(self) -> None:
         """Raises the error that has ended the updates, if there is one."""
@@ -66,6 +70,29 @@ class TopicCopy:
             following.cancel()
             await asyncio.gather(following, return_exceptions=True)
         await self._consumer.close()
+
+    async def _follow(self) -> None:
+        while True:
+            reading, growing = start_task(self._read(None)), start_task(self._wait_for_partitions())
+            try:
+                await asyncio.wait((reading, growing), return_when=asyncio.FIRST_COMPLETED)
+                if reading.done():
+                    return reading.result()
+            finally:
+                reading.cancel()
+                growing.cancel()
+                await asyncio.gather(reading, growing, return_exceptions=True)
+            positions = {each: self._consumer.position(each) for each in self._consumer.assignment()}
+            await self._consumer.assign({each: positions.get(each, "earliest") for each in growing.result()})
+
+    async def _wait_for_partitions(self) -> list[TopicPartition]:
+        """All partitions of the topic, once there are more than are read."""
+        while True:
+            await self._consumer._client.clock.sleep(PARTITION_CHECK_S)
+            with suppress(StreamkeepError):  # Reading needs no coordinator, and reports a deleted topic.
+                partitions = await self._consumer.partitions_for(self._topic)
+                if len(partitions) > len(self._consumer.assignment()):
+                    return partitions
 
     async def _read(self, until: Mapping[TopicPartition, int] | None) -> None:
         async for batch in self._consumer.batches(until=until):

@@ -136,7 +136,7 @@ class Session:
 
     async def write_ahead(self, writes: Iterable[Write]) -> None:
         """Send results outside a transaction. The next commit waits for them."""
-        self._unacknowledged += [await _send(self._plain, write) for write in writes]
+        self._unacknowledged += [await self._send(self._plain, write) for write in writes]
 
     async def commit(self, commit: Commit) -> list[int]:
         """Returns the changelog offset behind each change of state, for backends that keep it."""
@@ -149,8 +149,8 @@ class Session:
             return []
         async with self._transactional.transaction(self.member) as transaction:
             transaction.commit_offsets(self.member, commit.offsets)
-            state = [await _send(self._transactional, change.as_write()) for change in commit.state]
-            for sent in state + [await _send(self._transactional, write) for write in commit.writes]:
+            state = [await self._send(self._transactional, change.as_write()) for change in commit.state]
+            for sent in state + [await self._send(self._transactional, write) for write in commit.writes]:
                 await sent  # A record that is refused raises its own error here, not that of the abort.
         self._consumed |= {
             each: at.offset for each, at in commit.offsets.items() if each.topic in self._repartition_topics
@@ -158,6 +158,17 @@ class Session:
         if self.environment.options.store == "memory":
             return [0] * len(state)
         return [(await sent[-1]).offset + 1 for sent in state]
+
+    async def _send(self, producer: Producer, write: Write) -> Deliveries:
+        self.deployment.retention.check(write, self.client.clock.now_ms())
+        return await producer.send_many(
+            write.topic,
+            write.values,
+            keys=write.keys,
+            headers=write.headers,
+            timestamps_ms=write.times,
+            partition=write.partition,
+        )
 
     # --- questions that must not hold processing up ---
 
@@ -179,17 +190,6 @@ class Session:
         while True:
             await self.client.clock.sleep(_PURGE_INTERVAL_S)
             await self.purge()
-
-
-async def _send(producer: Producer, write: Write) -> Deliveries:
-    return await producer.send_many(
-        write.topic,
-        write.values,
-        keys=write.keys,
-        headers=write.headers,
-        timestamps_ms=write.times,
-        partition=write.partition,
-    )
 
 
 async def _cancel(task: asyncio.Task[Any]) -> object:
