@@ -1,0 +1,1 @@
+"""From files to rows: formats, and tracking how far each file has been read."""

@@ -1,0 +1,100 @@
+"""The spellings of numbers, dates and booleans in CSV cells. Pure.
+
+Each reader returns the cell as JSON text, or None if the cell is not in its spelling. Numbers never pass
+through a float.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+
+_MONTHS = "january february march april may june july august september october november december"
+_MONTH_NUMBERS = {name[:size]: n for n, name in enumerate(_MONTHS.split(), 1) for size in (3, 4, None)}
+_NUMBERS = {
+    mark: re.compile(
+        rf"(?P<sign>[-+\u2212]?)(?=[{mark}]?\d)"
+        rf"(?P<whole>\d*|[1-9]\d{{0,2}}(?:[{group}'\u2019\xa0\u202f]\d{{3}})+)"
+        rf"(?:[{mark}](?P<fraction>\d+))?(?P<exponent>[eE][-+]?\d{{1,3}})?",
+        re.ASCII,
+    )
+    for mark, group in (".,", ",.")
+}
+_IDENTIFIER = re.compile(r"0\d+|\+\d{7,}|-?\d{16,}|\d+(\.\d+){3}|\d\d+[eE]\d+")
+_PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,14}")
+_ISO = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d?:\d\d[\w :.+-]{0,32})?")
+_TIME = r"(?:,? (?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d))?(?:\s?(?P<half>[ap])m)?)?"
+_DAY_FIRST, _MONTH_FIRST, *_UNAMBIGUOUS = (
+    re.compile(date + _TIME, re.IGNORECASE)
+    for date in (
+        r"(?P<day>\d\d?)[/-](?P<month>\d\d?)[/-](?P<year>[12]\d{3})",
+        r"(?P<month>\d\d?)[/-](?P<day>\d\d?)[/-](?P<year>[12]\d{3})",
+        r"(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>(19|20)\d\d)",
+        r"(?P<year>[12]\d{3})/(?P<month>\d\d?)/(?P<day>\d\d?)",
+        r"(?P<day>\d\d?)[ -](?P<month>[a-z]{3,9})[ -](?P<year>[12]\d{3})",
+        r"(?P<month>[a-z]{3,9}) (?P<day>\d\d?),? (?P<year>[12]\d{3})",
+    )
+)
+
+
+def is_identifier(cell: str) -> bool:
+    """What a number would damage: postal codes, phone numbers, long or hexadecimal ids, IP addresses."""
+    return _IDENTIFIER.fullmatch(cell) is not None
+
+
+def is_plain_integer(cell: str) -> bool:
+    """The most common kind of number, which is JSON already."""
+    return _PLAIN_INTEGER.fullmatch(cell) is not None
+
+
+def read_number(cell: str, mark: str) -> str | None:
+    """A number with the given decimal mark, and optionally separators between thousands."""
+    if not (found := _NUMBERS[mark].fullmatch(cell)):
+        return None
+    sign = "" if found["sign"] in ("", "+") else "-"
+    whole = "".join(filter(str.isdigit, found["whole"])).lstrip("0") or "0"
+    fraction = f".{found['fraction']}" if found["fraction"] else ""
+    return f"{sign}{whole}{fraction}{found['exponent'] or ''}"
+
+
+def read_boolean(cell: str) -> str | None:
+    """`true` or `false` in any letter case."""
+    return cell.lower() if cell.lower() in ("true", "false") else None
+
+
+def read_date(cell: str, *, day_first: bool) -> str | None:
+    """A date with a four-digit year and an optional time, as ISO 8601."""
+    return _read_date(cell, [_DAY_FIRST if day_first else _MONTH_FIRST, *_UNAMBIGUOUS])
+
+
+def read_formatted_date(cell: str, date_format: str) -> str | None:
+    """A date in a `strptime` format, or in a spelling that has only one meaning."""
+    try:
+        time = datetime.strptime(cell, date_format)
+    except ValueError:
+        return _read_date(cell, _UNAMBIGUOUS)
+    return _iso(time, with_time=re.search("%[HIXTRc]", date_format) is not None)
+
+
+def _read_date(cell: str, spellings: list[re.Pattern[str]]) -> str | None:
+    if _ISO.fullmatch(cell):
+        return f'"{cell}"'
+    for spelling in spellings:
+        if found := spelling.fullmatch(cell):
+            try:
+                return _iso(_time_of(found), with_time=found["hour"] is not None)
+            except ValueError:
+                return None
+    return None
+
+
+def _time_of(found: re.Match[str]) -> datetime:
+    month = _MONTH_NUMBERS.get(found["month"].lower()) or int(found["month"])
+    hour, minute, second = (int(found[part] or 0) for part in ("hour", "minute", "second"))
+    if found["half"]:
+        hour = hour % 12 + (12 if found["half"].lower() == "p" else 0)
+    return datetime(int(found["year"]), month, int(found["day"]), hour, minute, second)
+
+
+def _iso(time: datetime, *, with_time: bool) -> str:
+    return f'"{(time if with_time else time.date()).isoformat()}"'

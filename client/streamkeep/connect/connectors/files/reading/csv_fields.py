@@ -1,0 +1,41 @@
+"""Lines to fields, keeping track of the lines that each row came from. Pure."""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from streamkeep.connect.connectors.files.reading.rows import MAX_ROW_BYTES
+
+# The limit is global, and its default of 128 KiB is less than a record may hold.
+csv.field_size_limit(max(csv.field_size_limit(), MAX_ROW_BYTES))
+
+
+class Fields(NamedTuple):
+    """The row in `lines[start:end]`."""
+
+    start: int
+    end: int
+    cells: list[str]
+    malformed: bool = False
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether it has nothing but delimiters and spaces."""
+        return not self.malformed and not any(map(str.strip, self.cells))
+
+
+def split_fields(lines: Sequence[str], delimiter: str, *, padded: bool) -> Iterator[Fields]:
+    """The rows up to the first quote that spans lines and is not closed properly."""
+    # The extra line makes a quote that is still open on the last line span lines too.
+    reader = csv.reader([*lines, ""], delimiter=delimiter, skipinitialspace=padded, strict=True)
+    while (start := reader.line_num) < len(lines):
+        try:
+            cells = next(reader)
+        except csv.Error:
+            if reader.line_num > start + 1:
+                return
+            yield Fields(start, reader.line_num, [], malformed=True)
+        else:
+            yield Fields(start, reader.line_num, cells)

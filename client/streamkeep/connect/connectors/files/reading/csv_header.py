@@ -1,0 +1,103 @@
+"""Finds the delimiter and the header of a CSV file, or says which setting is needed. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from itertools import islice
+
+from streamkeep.connect.connectors.files.reading.cells import read_date, read_number
+from streamkeep.connect.connectors.files.reading.csv_fields import Fields, split_fields
+from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
+from streamkeep.connect.connectors.files.reading.rows import UnreadableError
+from streamkeep.connect.connectors.files.values import excerpt
+
+_SAMPLE_ROWS = 200
+_MAX_COLUMNS = 16_384
+_EXCEL_HINT = re.compile(r'"?sep=([^"\r\n])"?\s*')
+_FIX = "set header_line to the line with the column names, or name the columns with the columns setting"
+
+
+def find_table(lines: list[str], options: CsvOptions) -> tuple[Table, int] | None:
+    """The table in these lines, and the number of lines before its data. None if all are blank."""
+    hint = _EXCEL_HINT.fullmatch(lines[0])
+    skipped = options.header_line - 1 if options.header_line else int(hint is not None)
+    lines = ["" if index < skipped else line for index, line in enumerate(lines)]
+    delimiter = options.delimiter or (hint[1] if hint else _detect_delimiter(lines))
+    if not (rows := _sample(lines, delimiter)):
+        return None
+    if options.columns:
+        names, data_start = options.columns, rows[0].end if options.header_line else skipped
+    else:
+        rows = rows if options.header_line else _without_title(rows)
+        names, data_start = _names(rows, trusted=options.header_line is not None), rows[0].end
+    first = lines[rows[0].start]
+    padded = first.count(delimiter) == first.count(delimiter + " ") > 0
+    return Table(delimiter, padded, names, ((),) * len(names)), data_start
+
+
+def _sample(lines: list[str], delimiter: str) -> list[Fields]:
+    rows = split_fields(lines, delimiter, padded=delimiter != " ")
+    return list(islice((row for row in rows if not row.is_blank), _SAMPLE_ROWS))
+
+
+def _detect_delimiter(lines: list[str]) -> str:
+    scores = {delimiter: _score(_sample(lines, delimiter)) for delimiter in ",;\t|"}
+    best, second = sorted(scores, key=scores.__getitem__, reverse=True)[:2]
+    if scores[best] == scores[second] != (0, 0):
+        raise UnreadableError(f"line 1: the delimiter could be {best!r} or {second!r}; set delimiter")
+    return best
+
+
+def _score(rows: list[Fields]) -> tuple[float, int]:
+    """The share of rows that have the most common number of fields, and that number."""
+    widths = Counter(len(row.cells) for row in rows if len(row.cells) > 1)
+    if not widths or (len(rows[0].cells) < 2 and 2 * widths.total() < len(rows)):
+        return 0, 0
+    return max((count / len(rows), width) for width, count in widths.items())
+
+
+def _without_title(rows: list[Fields]) -> list[Fields]:
+    """A title is rows of one or two cells, then a blank row, then a wider table."""
+    widest = 0
+    for index, row in enumerate(rows):
+        filled = sum(1 for cell in row.cells if cell.strip())
+        if index and filled > widest and row.start > rows[index - 1].end:
+            return rows[index:] if _score(rows[index:])[1] >= filled else rows
+        if (widest := max(widest, filled)) > 2 or index > 20:
+            break
+    return rows
+
+
+def _names(rows: list[Fields], *, trusted: bool) -> tuple[str, ...]:
+    header, *data = rows
+    names = [cell.strip() for cell in header.cells]
+    while names and not names[-1]:
+        names.pop()
+    if len(names) > 1 and not names[0] and all(names[1:]) and _is_used(0, data):
+        names[0] = "index"  # pandas and R write their row labels without a name
+    if fault := _fault(names, data) or (None if trusted else _data_in(names)):
+        raise UnreadableError(f"line {header.start + 1}: this is not a usable header, since {fault}; {_FIX}")
+    return tuple(names)
+
+
+def _fault(names: list[str], data: list[Fields]) -> str | None:
+    if not 0 < len(names) <= _MAX_COLUMNS:
+        return f"it has more than {_MAX_COLUMNS} columns" if names else "its quotes are malformed"
+    for index, name in enumerate([*names, ""]):
+        if not name and _is_used(index, data):
+            return f"column {index + 1} has values but no name"
+    name, count = Counter(filter(None, names)).most_common(1)[0]
+    return f"{count} columns are named {excerpt(name)}" if count > 1 else None
+
+
+def _is_used(index: int, data: list[Fields]) -> bool:
+    return 2 * sum(1 for row in data if index < len(row.cells) and row.cells[index].strip()) > len(data)
+
+
+def _data_in(names: list[str]) -> str | None:
+    for name in names:
+        is_date = read_date(name, day_first=True) or read_date(name, day_first=False)
+        if is_date or read_number(name, ".") or read_number(name, ","):
+            return f"{excerpt(name)} looks like a value"
+    return None

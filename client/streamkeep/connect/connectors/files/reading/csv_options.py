@@ -1,0 +1,62 @@
+"""The settings that say how to read CSV, and what is detected per file."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Literal
+
+import msgspec
+
+
+@dataclass(kw_only=True)
+class CsvOptions:
+    """The CSV settings of the files source."""
+
+    delimiter: str | None = None
+    """CSV: the character between fields. Default: comma, semicolon, tab or `|`, detected per file."""
+    header_line: int | None = None
+    """CSV: the line with the column names, counted from 1. Default: detected per file."""
+    columns: tuple[str, ...] = ()
+    """CSV: column names for files without a header. With `header_line`, they replace that line's names."""
+    types: dict[str, Literal["text", "number", "boolean", "date"]] = field(default_factory=dict)
+    """CSV: types by column name; `*` stands for all other columns. Default: inferred per file."""
+    decimal: Literal[".", ","] | None = None
+    """CSV: the decimal mark. Default: inferred, and ambiguous numbers are rejected."""
+    date_format: str | None = None
+    """CSV: a `strptime` format such as `%d/%m/%Y`. Default: inferred, and ambiguous dates are rejected."""
+    null_values: tuple[str, ...] = ("",)
+    """CSV: cells that mean null in every column."""
+
+    def __post_init__(self) -> None:
+        if self.delimiter == "\\t":  # as typed on a command line
+            self.delimiter = "\t"
+        if self.delimiter is not None and (len(self.delimiter) != 1 or self.delimiter in '"\r\n'):
+            raise ValueError("delimiter: must be one character, and not a quote or a line end")
+        if self.header_line is not None and self.header_line < 1:
+            raise ValueError("header_line: lines are counted from 1; for files without a header, set columns")
+        if not all(self.columns) or len(set(self.columns)) < len(self.columns):
+            raise ValueError("columns: each needs a name of its own")
+        if self.date_format is not None and not _has_year(self.date_format):
+            raise ValueError('date_format: must be a strptime format with a year, such as "%d/%m/%Y"')
+
+
+def _has_year(date_format: str) -> bool:
+    example = datetime(2024, 3, 25, tzinfo=UTC)
+    try:
+        return datetime.strptime(example.strftime(date_format), date_format).year == example.year
+    except (ValueError, re.error):
+        return False
+
+
+class Table(msgspec.Struct, frozen=True):
+    """What was detected in one CSV file. It is stored with the offset, so a restart reads the same way."""
+
+    delimiter: str
+    padded: bool
+    """Whether a space follows each delimiter."""
+    names: tuple[str, ...]
+    """A column without a name must be empty."""
+    spellings: tuple[tuple[str, ...], ...]
+    """Per column, the spellings that fit its cells so far; none until it has had a value."""

@@ -1,0 +1,134 @@
+"""CSV rows to JSON objects. Works column by column, so each distinct cell is converted once. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from streamkeep.connect.connectors.files.reading.csv_fields import Fields, split_fields
+from streamkeep.connect.connectors.files.reading.csv_header import find_table
+from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
+from streamkeep.connect.connectors.files.reading.csv_types import Column
+from streamkeep.connect.connectors.files.reading.lines import Encoding
+from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
+from streamkeep.connect.connectors.files.values import encode, excerpt
+
+_TOTAL = re.compile(r"\s*((grand )?totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
+
+
+class CsvParser:
+    """Parses one file from its start or, given the table detected earlier, from any row."""
+
+    def __init__(self, encoding: Encoding, options: CsvOptions, table: Table | None) -> None:
+        self._encoding = encoding
+        self._options = options
+        self.table = table
+
+    def parse(self, lines: list[bytes], first_line: int, *, final: bool) -> tuple[list[Row], int]:
+        """The rows, and the number of lines consumed. The caller passes the other lines again."""
+        texts = [self._decode(line, number) for number, line in enumerate(lines, first_line)]
+        found = (self.table, 0) if self.table else find_table(texts, self._options)
+        if found is None:
+            return [], self._without_table(texts) if final else 0
+        table, skipped = found
+        texts[:skipped] = [""] * skipped
+        fields = list(split_fields(texts, table.delimiter, padded=table.padded))
+        if (
+            not lines[-1].endswith(self._encoding.line_ends)
+            and fields
+            and _is_cut(fields[-1], table, len(lines))
+        ):
+            fields.pop()
+        data = [row for row in fields if not row.is_blank]
+        if not (self.table or data or final):
+            return [], 0  # what looks like the header may turn out to be a title
+        values, errors = self._convert(table, data, final=final)
+        for row in data:
+            if row.start in errors:
+                values[row.start] = "".join(texts[row.start : row.end]).rstrip("\r\n").encode()
+        rows = [Row(first_line + row.start, values[row.start], errors.get(row.start)) for row in data]
+        return rows, fields[-1].end if fields else 0
+
+    def _decode(self, line: bytes, number: int) -> str:
+        try:
+            return self._encoding.decode(line)
+        except ValueError as error:
+            raise UnreadableError(f"line {number}: {error}") from None
+
+    def _without_table(self, texts: list[str]) -> int:
+        if any(text.strip(" ,;\t\r\n") for text in texts):
+            line = self._options.header_line or 1
+            raise UnreadableError(f"line {line}: there is no header; check header_line and the quotes")
+        return len(texts)
+
+    def _convert(
+        self, table: Table, data: list[Fields], *, final: bool
+    ) -> tuple[dict[int, bytes], dict[int, str]]:
+        """Values and errors, both by the index of the row's first line."""
+        self._check_declared(table)
+        unnamed = [index for index, name in enumerate(table.names) if not name]
+        errors = {row.start: error for row in data if (error := _shape_error(row, table.names, unnamed))}
+        if final and data and data[-1].start not in errors and self._is_total(data[-1], table):
+            errors[data[-1].start] = (
+                "this looks like a row of totals; remove it, or list the first column in types"
+            )
+        good = [row for row in data if row.start not in errors]
+        starts = [row.start for row in good]
+        members, spellings = [], list(table.spellings)
+        columns = zip(*(row.cells for row in good), strict=False)
+        for index, (name, cells) in enumerate(zip(table.names, columns, strict=False)):
+            if name:
+                column = Column(name, spellings[index], self._options, table.delimiter)
+                column.learn(cells)
+                spellings[index] = column.spellings
+                members.append(_members(name, column, cells, starts, errors))
+        self.table = replace(table, spellings=tuple(spellings))
+        objects = (b"{%b}" % b",".join(row) for row in zip(*members, strict=True))
+        return dict(zip(starts, objects, strict=True)), errors
+
+    def _check_declared(self, table: Table) -> None:
+        if unknown := self._options.types.keys() - {"*", *table.names}:
+            raise UnreadableError(
+                f"line {self._options.header_line or 1}: types lists the column {min(unknown)!r}, "
+                f"which is not among {excerpt(', '.join(table.names))}"
+            )
+
+    def _is_total(self, row: Fields, table: Table) -> bool:
+        return bool(_TOTAL.fullmatch(row.cells[0])) and not self._options.types.keys() & {"*", table.names[0]}
+
+
+def _is_cut(row: Fields, table: Table, lines: int) -> bool:
+    return row.end == lines and not row.is_blank and len(row.cells) < len(table.names)
+
+
+def _shape_error(row: Fields, names: tuple[str, ...], unnamed: list[int]) -> str | None:
+    cells = row.cells
+    if row.malformed:
+        return 'text follows a closing quote; write a quote inside a quoted field as ""'
+    if len(cells) < len(names) or any(map(str.strip, cells[len(names) :])):
+        return f"the row has {len(cells)} fields, but the header has {len(names)}"
+    if unnamed and any(cells[index].strip() for index in unnamed):
+        return "the row has a value in a column without a name"
+    if len(names) > 1 and cells[0] == names[0] and tuple(cells[: len(names)]) == names:
+        return "the row repeats the header"
+    return None
+
+
+def _members(
+    name: str, column: Column, cells: Sequence[str], starts: list[int], errors: dict[int, str]
+) -> list[bytes]:
+    """`"name":value` for each cell. Adds the rows whose cell cannot be converted to `errors`."""
+    prefix = encode(name) + b":"
+    converted, failed = dict.fromkeys(cells, b""), {}
+    for cell in converted:
+        try:
+            converted[cell] = prefix + column.convert(cell)
+        except ValueError as error:
+            failed[cell] = str(error)
+    if failed:
+        for start, cell in zip(starts, cells, strict=True):
+            if cell in failed:
+                errors.setdefault(start, failed[cell])
+    return [converted[cell] for cell in cells]

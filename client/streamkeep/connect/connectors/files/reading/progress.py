@@ -1,0 +1,70 @@
+"""How far a file has been read, and whether a file still holds what was read."""
+
+from __future__ import annotations
+
+import gzip
+import zlib
+from io import BufferedIOBase
+
+import msgspec
+from msgspec.structs import replace
+
+from streamkeep.connect.connectors.files.reading.csv_options import Table
+from streamkeep.connect.connectors.files.reading.listing import File, Signature
+from streamkeep_common.limits import KIB, MIB
+
+GZIP_ERRORS = (EOFError, zlib.error, gzip.BadGzipFile)
+FULL_CHECK_BYTES = 16 * MIB
+"""A larger file that grows in place is checked by its tail, or following it would take quadratic time."""
+_TAIL_BYTES = 64 * KIB
+
+
+class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One entry of the source's offset. Positions count uncompressed bytes."""
+
+    name: str
+    signature: Signature
+    position: int = 0
+    checksum: int = 0
+    """CRC-32 of the bytes before `position`."""
+    tail_position: int = 0
+    tail_checksum: int = 0
+    """CRC-32 of the bytes before `tail_position`, from which `checksum` can be recomputed cheaply."""
+    lines: int = 0
+    """Lines read, or rows of a Parquet file."""
+    done: bool = False
+    """Whether the file with this signature has been read to its end."""
+    table: Table | None = None
+
+    def after(self, data: bytes, lines: int) -> Progress:
+        """The progress after consuming more of the file."""
+        before_tail = data[:-_TAIL_BYTES]
+        tail = (self.position + len(before_tail), zlib.crc32(before_tail, self.checksum))
+        if len(data) < _TAIL_BYTES and self.position - self.tail_position < MIB:
+            tail = (self.tail_position, self.tail_checksum)
+        return replace(
+            self,
+            position=self.position + len(data),
+            checksum=zlib.crc32(data, self.checksum),
+            tail_position=tail[0],
+            tail_checksum=tail[1],
+            lines=self.lines + lines,
+        )
+
+    def is_prefix_of(self, file: File) -> bool:
+        """Whether the file begins with the bytes that were read."""
+        grew = file.signature.inode == self.signature.inode and file.signature.size > self.signature.size
+        by_tail = grew and self.position > FULL_CHECK_BYTES
+        start, checksum = (self.tail_position, self.tail_checksum) if by_tail else (0, 0)
+        try:
+            with file.open() as stream:
+                stream.seek(start)
+                return _checksum(stream, self.position - start, checksum) == self.checksum
+        except GZIP_ERRORS:
+            return False
+
+
+def _checksum(stream: BufferedIOBase, size: int, checksum: int) -> int | None:
+    while size and (data := stream.read(min(size, MIB))):
+        checksum, size = zlib.crc32(data, checksum), size - len(data)
+    return None if size else checksum

@@ -1,0 +1,144 @@
+"""One pass over a folder: which files to read, from where, and which entries of the offset change."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
+from streamkeep.connect.connectors.files.reading.listing import File, is_selected, original_name, signature_of
+from streamkeep.connect.connectors.files.reading.matching import match_files
+from streamkeep.connect.connectors.files.reading.progress import GZIP_ERRORS, Progress
+from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
+from streamkeep.connect.connectors.files.reading.text_reader import TextReader
+from streamkeep_common.limits import MIB
+
+log = logging.getLogger(__name__)
+
+
+class Step(NamedTuple):
+    """Rows of a file, or the reason why its rest is unreadable, and the entries that change with them."""
+
+    name: str
+    rows: list[Row]
+    changes: dict[str, Progress | None]
+    error: str | None = None
+
+
+class Scanner:
+    """Reads what is new. Its methods block on the disk."""
+
+    def __init__(self, entries: dict[str, Progress], encoding: str, csv: CsvOptions, settle_s: float) -> None:
+        self._entries = entries
+        self._last_key = max(map(int, entries), default=0)
+        self._encoding = encoding
+        self._csv = csv
+        self._settle_s = settle_s
+        self._unchanged_since: dict[File, float] = {}
+        self._missing_since: dict[str, float] = {}
+        self.waiting: set[File] = set()
+        """Files whose end may be half-written."""
+        self.unreadable: set[File] = set()
+        """Tried again when they change, or after a restart, which may bring other settings."""
+
+    def scan(self, files: list[File], now_s: float) -> Iterator[Step]:
+        """Read the listed files as far as is safe."""
+        since = self._unchanged_since
+        self._unchanged_since = {
+            file: since.get(file, min(now_s, file.signature.modified_ns / 1e9)) for file in files
+        }
+        self.unreadable &= set(files)
+        keys = match_files(files, self._entries)
+        self.waiting = _possible_copies(files) - keys.keys() - self.unreadable
+        for file in files:
+            settled = now_s - self._unchanged_since[file] >= self._settle_s
+            if file not in self.unreadable and (settled or file not in self.waiting):
+                yield from self._visit(file, keys, settled=settled)
+        missing = self._entries.keys() - keys.values()
+        self._missing_since = {key: self._missing_since.get(key, now_s) for key in missing}
+
+    def forget(self, missing_before_s: float, pattern: str) -> Iterator[Step]:
+        """Drop the entries of files that have been gone since before the given time. Files outside the
+        pattern were not looked for."""
+        rewritten = {original_name(file.name) for file in self.waiting | self.unreadable}
+        for key, since in list(self._missing_since.items()):
+            name = self._entries[key].name
+            if (
+                since <= missing_before_s
+                and is_selected(name, pattern)
+                and original_name(name) not in rewritten
+            ):
+                del self._missing_since[key]
+                progress = self._entries.pop(key)
+                if not progress.done:
+                    log.warning(
+                        "%r was removed or replaced when only %d lines were read",
+                        progress.name,
+                        progress.lines,
+                    )
+                yield Step(progress.name, [], {key: None})
+
+    def _visit(self, file: File, keys: dict[File, str], *, settled: bool) -> Iterator[Step]:
+        known = self._entries.get(keys.get(file, ""))
+        if known and known.done and (known.name, known.signature) == (file.name, file.signature):
+            return
+        self.waiting.add(file)
+        if known is None:
+            self._last_key += 1
+            keys[file], known = str(self._last_key), Progress(file.name, file.signature)
+        try:
+            start = replace(known, name=file.name, signature=file.signature, done=False)
+            yield from self._read(file, keys[file], start, settled=settled)
+        except UnreadableError as error:
+            if settled and signature_of(file.path) == file.signature:
+                self.waiting.discard(file)
+                self.unreadable.add(file)
+                yield Step(file.name, [], {}, str(error))
+
+    def _read(self, file: File, key: str, before: Progress, *, settled: bool) -> Iterator[Step]:
+        for rows, progress in self._chunks(file, before, settled=settled):
+            if not _is_intact(file, before, progress, settled=settled):
+                return
+            if progress != self._entries.get(key):
+                self._entries[key] = before = progress
+                yield Step(file.name, rows, {key: progress})
+            if progress.done:
+                self.waiting.discard(file)
+
+    def _chunks(self, file: File, start: Progress, *, settled: bool) -> Iterator[tuple[list[Row], Progress]]:
+        try:
+            with file.open() as stream:
+                if file.is_gzip():  # its checksum is at the end, and damaged rows must not get out before
+                    while stream.read(MIB):
+                        pass
+                    stream.seek(0)
+                if file.format == "parquet":
+                    from streamkeep.connect.connectors.files.reading.parquet_reader import parquet_chunks
+
+                    yield from parquet_chunks(stream, start)
+                else:
+                    csv = self._csv if file.format == "csv" else None
+                    yield from TextReader(stream, start, self._encoding, csv).chunks(settled=settled)
+        except GZIP_ERRORS as error:
+            raise UnreadableError(
+                f"line {start.lines + 1}: the gzip data is cut off or damaged: {error}"
+            ) from None
+
+
+def _possible_copies(files: list[File]) -> set[File]:
+    """Log rotation copies or compresses a file first, and only then truncates or removes the original."""
+    originals = Counter(original_name(file.name) for file in files)
+    return {file for file in files if file.name not in originals and originals[original_name(file.name)] > 1}
+
+
+def _is_intact(file: File, before: Progress, after: Progress, *, settled: bool) -> bool:
+    """Whether a chunk can be trusted, given that the file may have been written while it was read."""
+    signature = signature_of(file.path)
+    if signature is None or signature == file.signature:  # a renamed or removed file is still open
+        return True
+    now = file._replace(signature=signature)
+    return not (settled and after.done) and before.is_prefix_of(now) and after.is_prefix_of(now)

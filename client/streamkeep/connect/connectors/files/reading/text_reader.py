@@ -1,0 +1,82 @@
+"""Reads a CSV or JSON Lines file in chunks, leaving a half-written last row for later."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from io import BufferedIOBase
+
+from msgspec.structs import replace
+
+from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
+from streamkeep.connect.connectors.files.reading.csv_parser import CsvParser
+from streamkeep.connect.connectors.files.reading.jsonl import JsonLinesParser
+from streamkeep.connect.connectors.files.reading.lines import Encoding
+from streamkeep.connect.connectors.files.reading.progress import Progress
+from streamkeep.connect.connectors.files.reading.rows import MAX_ROW_BYTES, Row, UnreadableError
+from streamkeep_common.limits import MIB
+
+CHUNK_BYTES = MIB
+
+
+class TextReader:
+    """One pass over a file, from a stored position to its end. Without CSV options it reads JSON Lines."""
+
+    def __init__(
+        self, stream: BufferedIOBase, progress: Progress, encoding: str, csv: CsvOptions | None
+    ) -> None:
+        self._stream = stream
+        self._progress = progress
+        self._encoding = Encoding(stream.read(4), encoding)
+        self._parser = (
+            CsvParser(self._encoding, csv, progress.table) if csv else JsonLinesParser(self._encoding)
+        )
+        stream.seek(max(0, progress.position - 4))
+        self._previous = stream.read(min(4, progress.position))
+        """The last bytes of the previous pass, which may have ended inside a line."""
+
+    def chunks(self, *, settled: bool) -> Iterator[tuple[list[Row], Progress]]:
+        """Rows, each time with the progress after them. A last line without a line end is read only if the
+        file is `settled`."""
+        rest, data = b"", self._stream.read(CHUNK_BYTES)
+        while data:
+            lines = self._encoding.split(rest + data)
+            data = self._stream.read(CHUNK_BYTES)
+            final = settled and not data
+            is_whole = final or lines[-1].endswith(self._encoding.line_ends[1])
+            rows, used = self._consume(lines if is_whole else lines[:-1], final=final)
+            rest = b"".join(lines[used:])
+            if used:
+                yield rows, replace(self._progress, done=not (rest or data))
+            if len(rest) > MAX_ROW_BYTES or (rest and final):
+                raise UnreadableError(
+                    f"line {self._progress.lines + 1}: {self._cause(lines[used:], final=final)}"
+                )
+        if not rest:
+            yield [], replace(self._progress, done=True)
+
+    def _consume(self, lines: list[bytes], *, final: bool) -> tuple[list[Row], int]:
+        rows, skipped = self._finish_previous_line(lines[0]) if lines and self._previous else ([], 0)
+        used = 0
+        if lines[skipped:]:
+            parsed, used = self._parser.parse(lines[skipped:], self._progress.lines + 1, final=final)
+            rows += parsed
+        progress = self._progress.after(b"".join(lines[: skipped + used]), used)
+        self._progress = replace(progress, table=self._parser.table)
+        return rows, skipped + used
+
+    def _finish_previous_line(self, line: bytes) -> tuple[list[Row], int]:
+        previous, self._previous = self._previous, b""
+        cr, lf = self._encoding.line_ends
+        if previous.endswith(lf) or (previous.endswith(cr) and line != lf):
+            return [], 0
+        if line in (cr, lf, cr + lf):
+            return [], 1
+        error = "the line grew after it had been read, so its record is incomplete; raise settle_seconds"
+        return [Row(self._progress.lines, line.rstrip(b"\r\n"), error)], 1
+
+    def _cause(self, unread: list[bytes], *, final: bool) -> str:
+        if unread[0].endswith(self._encoding.line_ends):
+            return "a quote opens here and is not closed at the end of a field"
+        if final:
+            return "the file ends in the middle of a row, or its last row is malformed"
+        return f"the line is longer than {MAX_ROW_BYTES // MIB} MiB"

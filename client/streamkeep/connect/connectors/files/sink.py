@@ -1,0 +1,24 @@
+"""The files sink."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from streamkeep.connect.connectors.files.writing.folder import Folder
+from streamkeep.connect.connectors.files.writing.partitioned_sink import Format, PartitionedSink
+
+
+@dataclass(kw_only=True)
+class FilesSink(PartitionedSink):
+    """Writes topics to JSON Lines, CSV or Parquet files in a folder, exactly once."""
+
+    path: str
+    """The folder, which is created if needed. Each topic gets a subfolder."""
+    format: Format = "jsonl"
+    """The format of the files."""
+    metadata: bool = False
+    """Add the columns `_key`, `_partition`, `_offset`, `_timestamp` and `_deleted`. Tombstones need them."""
+
+    def destination(self) -> Folder:
+        """The folder."""
+        return Folder(self.path)

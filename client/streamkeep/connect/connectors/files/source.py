@@ -1,0 +1,175 @@
+"""The files source: its settings, and rows as records."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Literal
+
+import msgspec
+
+from streamkeep.connect import Batch, Record, Refused, Source
+from streamkeep.connect.connectors.files.extras import require_parquet
+from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
+from streamkeep.connect.connectors.files.reading.listing import File, list_files
+from streamkeep.connect.connectors.files.reading.progress import Progress
+from streamkeep.connect.connectors.files.reading.rows import Row
+from streamkeep.connect.connectors.files.reading.scanner import Scanner, Step
+from streamkeep.connect.connectors.files.values import EPOCH, MILLISECOND, as_time, decode_object, key_of
+from streamkeep_common.seams.real.clock import RealClock
+
+log = logging.getLogger(__name__)
+
+Offset = dict[str, Any]
+
+_FORGET_AFTER_S = 300
+"""A file can be absent briefly, as while an editor saves it."""
+_NAMES_SHOWN = 10
+
+
+@dataclass(kw_only=True)
+class FilesSource(CsvOptions, Source[Offset]):
+    """Reads CSV, JSON Lines and Parquet files into a topic, one JSON record per row, exactly once."""
+
+    path: str
+    """A file, or a folder that is read with its subfolders."""
+    topic: str
+    """The topic to write to."""
+    pattern: str = "*"
+    """Which files to read, by their path within the folder. `*` also matches `/`."""
+    format: Literal["csv", "jsonl", "parquet"] | None = None
+    """The format of all files. Default: by extension. Gzip is always detected."""
+    encoding: str = "utf-8"
+    """The encoding of text files without a byte order mark."""
+    key: str | tuple[str, ...] = ()
+    """The field or fields that make the record's key."""
+    timestamp: str | None = None
+    """The field with the record's time: ISO 8601 or epoch milliseconds. Default: the time of reading."""
+    settle_seconds: float | None = None
+    """How long a file must be unchanged to count as completely written. Default: 60, or 2 with `--once`."""
+
+    incremental_offsets = True
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        try:
+            "\n".encode(self.encoding)
+        except LookupError:
+            raise ValueError(f"encoding: {self.encoding!r} is not a known text encoding") from None
+        if not self.path:
+            raise ValueError("path: must not be empty")
+        if self.settle_seconds is not None and not self.settle_seconds >= 0:
+            raise ValueError("settle_seconds: must not be negative")
+        self._root = Path(self.path).expanduser()
+        self._key_fields = (self.key,) if isinstance(self.key, str) else self.key
+        self._scanner: Scanner | None = None
+        self._skipped: list[str] = []
+
+    async def check(self) -> None:
+        """Try the beginning of each file."""
+        self._require_path()
+        for file in await asyncio.to_thread(self._list):
+            steps = Scanner({}, self.encoding, self, 0).scan([file], _now_s())
+            if (batch := await asyncio.to_thread(self._next_batch, steps)) and batch.rejected:
+                raise Refused(batch.rejected[0][1])
+
+    async def initial_topics(self) -> list[str]:
+        """The topic exists even before the first file does."""
+        return [self.topic]
+
+    async def read(self, part: str, offset: Offset | None) -> AsyncIterator[Batch[Offset]]:  # noqa: ARG002
+        """Scan the folder. With `--once`, scan again when files that were just written have settled."""
+        once = self.context.once
+        settle_s = (2 if once else 60) if self.settle_seconds is None else self.settle_seconds
+        if self._scanner is None:
+            self._require_path()
+            self._scanner = Scanner(
+                msgspec.convert(offset or {}, dict[str, Progress]), self.encoding, self, settle_s
+            )
+        for wait_s in (0, settle_s):
+            await asyncio.sleep(wait_s)
+            steps = self._steps(self._scanner)
+            while batch := await asyncio.to_thread(self._next_batch, steps):
+                yield batch
+            if not (once and self._scanner.waiting):
+                return
+        log.warning(
+            "still being written, so the rest is left for the next run: %r", _names(self._scanner.waiting)
+        )
+
+    def _require_path(self) -> None:
+        if not self._root.exists():
+            error = FileNotFoundError if not self.context.once else Refused
+            raise error(f"path: {self._root.absolute()} does not exist (wildcards belong in pattern)")
+
+    def _list(self) -> list[File]:
+        files, skipped = list_files(self._root, self.pattern, self.format)
+        if skipped and skipped != self._skipped:
+            message = (
+                f"the format of {skipped[:_NAMES_SHOWN]} is unknown; set format, or pattern to leave them out"
+            )
+            if self._root.is_file() or (self.context.once and not files):
+                raise Refused(message)
+            log.warning("skipping files: %s", message)
+        self._skipped = skipped
+        if any(file.format == "parquet" for file in files):
+            require_parquet()
+        return files
+
+    def _steps(self, scanner: Scanner) -> Iterator[Step]:
+        files = self._list()
+        yield from scanner.scan(files, _now_s())
+        if files:  # an empty folder may be a volume that is not mounted
+            yield from scanner.forget(_now_s() - (0 if self.context.once else _FORGET_AFTER_S), self.pattern)
+        elif self.context.once:
+            log.warning("no files to read in %r", self.path)
+        self.context.details.update(
+            files=len(files), waiting=_names(scanner.waiting), unreadable=_names(scanner.unreadable)
+        )
+
+    def _next_batch(self, steps: Iterator[Step]) -> Batch[Offset] | None:
+        if (step := next(steps, None)) is None:
+            return None
+        records, rejected = [], []
+        file = ("file", step.name.encode())
+        name = step.name if step.name.isprintable() else repr(step.name)
+        for row in step.rows:
+            record = Record(self.topic, row.value, headers=(file, ("line", b"%d" % row.line)))
+            if error := row.error or self._set_key_and_time(record, row):
+                rejected.append((record, f"{name}, line {row.line}: {error}"))
+            else:
+                records.append(record)
+        if step.error:
+            rejected.append((Record(self.topic, b"", headers=(file,)), f"{name}, {step.error}"))
+        return Batch(records, msgspec.to_builtins(step.changes), rejected=rejected)
+
+    def _set_key_and_time(self, record: Record, row: Row) -> str | None:
+        """Returns the reason if the row does not have them."""
+        if not (self._key_fields or self.timestamp):
+            return None
+        try:
+            fields = decode_object(row.value)
+            record.key = key_of(fields, self._key_fields)
+            record.timestamp_ms = _timestamp_ms(fields, self.timestamp) if self.timestamp else None
+        except ValueError as error:
+            return str(error)
+        return None
+
+
+def _timestamp_ms(fields: dict[str, Any], name: str) -> int:
+    if fields.get(name) is None:
+        raise ValueError(f"the timestamp field {name!r} has no value")
+    if (moment := as_time(fields[name])) < EPOCH:
+        raise ValueError(f"the timestamp field {name!r} is before 1970")
+    return (moment - EPOCH) // MILLISECOND
+
+
+def _now_s() -> float:
+    return RealClock().now_ms() / 1000
+
+
+def _names(files: set[File]) -> list[str]:
+    return sorted(file.name for file in files)[:_NAMES_SHOWN]

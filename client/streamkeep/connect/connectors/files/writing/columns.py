@@ -1,0 +1,101 @@
+"""Column types: inferring them, and converting values to them without loss. Pure."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable
+from datetime import date
+from decimal import Context, Decimal, Inexact, InvalidOperation
+from functools import partial
+from typing import Any
+
+from streamkeep.connect.connectors.files.values import as_text, as_time, encode
+
+CONVERSION_ERRORS = (ValueError, TypeError, ArithmeticError)
+
+_DECIMAL = re.compile(r"decimal\((\d{1,2}), ?(\d{1,2})\)")
+_KINDS = {str: "text", bool: "boolean", dict: "json", list: "json", type(None): "null"}
+_LONG = "long"
+"""An integer that a double cannot hold exactly."""
+
+
+def kind_of(value: Any) -> str:
+    """What a value needs of its column."""
+    if type(value) is int:
+        return "integer" if abs(value) <= 2**53 else _LONG if -(2**63) <= value < 2**63 else "text"
+    if type(value) is Decimal:
+        return "double" if abs(value.adjusted()) < 308 and len(value.as_tuple().digits) <= 17 else "text"
+    return _KINDS[type(value)]
+
+
+def common_type(kinds: set[str]) -> str:
+    """The type that holds all these kinds of values. Text holds anything."""
+    kinds = kinds - {"null"}
+    if not kinds:
+        return "null"
+    if kinds <= {"integer", _LONG}:
+        return "integer"
+    if kinds <= {"integer", "double"}:
+        return "double"
+    if "json" in kinds:
+        return "json"
+    return "boolean" if kinds == {"boolean"} else "text"
+
+
+def decimal_size(column_type: str) -> tuple[int, int] | None:
+    """Precision and scale, if this is a valid decimal type."""
+    found = _DECIMAL.fullmatch(column_type)
+    return (int(found[1]), int(found[2])) if found and max(1, int(found[2])) <= int(found[1]) <= 38 else None
+
+
+def converter(column_type: str) -> Callable[[Any], Any]:
+    """The function that converts a value other than null, or raises one of CONVERSION_ERRORS."""
+    if size := decimal_size(column_type):
+        return partial(_decimal, Context(prec=size[0], traps=[Inexact, InvalidOperation]), size[1])
+    if column_type not in _CONVERTERS:
+        raise ValueError(f"columns: {column_type!r} is not one of {', '.join(_CONVERTERS)}, decimal(P,S)")
+    return _CONVERTERS[column_type]
+
+
+def _number(value: Any) -> Decimal:
+    if type(value) not in (int, Decimal, str):
+        raise TypeError("not a number")
+    return Decimal(value)
+
+
+def _integer(value: Any) -> int:
+    number = value if type(value) is int else _number(value)
+    if not -(2**63) <= number < 2**63 or number != int(number):
+        raise ValueError("not a 64-bit integer")
+    return int(number)
+
+
+def _double(value: Any) -> float:
+    number = _number(value)
+    if math.isinf(double := float(number)) and number.is_finite():
+        raise ValueError("too large for a double")
+    return double
+
+
+def _decimal(context: Context, scale: int, value: Any) -> Decimal:
+    if not (number := _number(value)).is_finite():
+        raise ValueError("not finite")
+    return context.quantize(number, Decimal(1).scaleb(-scale))
+
+
+def _boolean(value: Any) -> bool:
+    if not isinstance(value, bool):
+        raise TypeError("not a boolean")
+    return value
+
+
+_CONVERTERS: dict[str, Callable[[Any], Any]] = {
+    "text": as_text,
+    "integer": _integer,
+    "double": _double,
+    "boolean": _boolean,
+    "date": date.fromisoformat,
+    "timestamp": as_time,
+    "json": lambda value: encode(value).decode(),
+}

@@ -1,0 +1,66 @@
+"""A local folder as the destination of files."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import secrets
+from pathlib import Path
+
+from streamkeep.connect import Refused
+
+
+class Folder:
+    """Files are written in `.staging`, flushed, and then renamed, so readers never see part of one."""
+
+    def __init__(self, path: str) -> None:
+        if not path or re.match(r"\w+:/", path):
+            raise ValueError(
+                "this is not a folder; a bucket is written as s3://bucket, with the objects sink"
+            )
+        self._root = Path(path).expanduser().absolute()
+
+    async def check(self) -> None:
+        """Refuse a folder that can be neither written nor created."""
+        nearest = next(path for path in (self._root, *self._root.parents) if path.exists())
+        if not (nearest.is_dir() and os.access(nearest, os.W_OK | os.X_OK)):
+            raise Refused(f"{nearest} is not a folder that this user may write to")
+
+    async def create(self, name: str, data: bytes) -> None:
+        """Write a file durably, unless it exists."""
+        await asyncio.to_thread(self._create, self._root / name, data)
+
+    def _create(self, path: Path, data: bytes) -> None:
+        staging = self._root / ".staging"
+        existing = next(folder for folder in (self._root, *self._root.parents) if folder.exists())
+        staging.mkdir(parents=True, exist_ok=True)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        try:
+            if not path.exists():
+                # A writer that was replaced may still be at work, so each attempt has its own name.
+                temporary = staging / f"{path.name}.{secrets.token_hex(8)}.tmp"
+                _write(temporary, data)
+                temporary.replace(path)
+        finally:
+            for leftover in staging.iterdir():
+                if leftover.name.startswith(path.name):
+                    leftover.unlink(missing_ok=True)
+        for folder in path.parents:
+            if folder.is_relative_to(existing):
+                _flush(folder)
+
+
+def _write(path: Path, data: bytes) -> None:
+    with open(path, "xb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _flush(folder: Path) -> None:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -1,0 +1,125 @@
+"""Validates the records of a range, and works out their folders and columns. Pure.
+
+Decoded rows take many times the memory of their records. They are therefore not kept, and are decoded again
+when their file is written.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from streamkeep.connect import Record, Rejected
+from streamkeep.connect.connectors.files.values import as_time, decode_object
+from streamkeep.connect.connectors.files.writing.columns import (
+    CONVERSION_ERRORS,
+    common_type,
+    converter,
+    kind_of,
+)
+from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
+
+MAX_COLUMNS = 1_000
+_MAX_DEPTH = 200
+_METADATA = {
+    "_key": "text",
+    "_partition": "integer",
+    "_offset": "integer",
+    "_timestamp": "timestamp",
+    "_deleted": "boolean",
+}
+
+
+class Contents(NamedTuple):
+    """The records of each folder's file, and the types of the columns, which all these files share."""
+
+    folders: dict[str, list[Record]]
+    columns: dict[str, str]
+
+
+class Layout:
+    """How records become rows of files. A `tabular` format has columns; JSON Lines does not."""
+
+    def __init__(
+        self, partition_by: Sequence[str], columns: Mapping[str, str], *, metadata: bool, tabular: bool
+    ) -> None:
+        self._levels = [Level(text) for text in partition_by]
+        self._converters = {name: converter(column_type) for name, column_type in columns.items()}
+        self._declared = dict(columns)
+        self._metadata = _METADATA if metadata else {}
+        self._tabular = tabular
+
+    def arrange(self, records: Sequence[Record]) -> Contents:
+        """Raises Rejected for all records that share the first cause. Causes do not quote values, so a range
+        with many bad records takes few calls."""
+        folders, rejected = defaultdict(list), defaultdict(list)
+        kinds: defaultdict[str, set[str]] = defaultdict(set, {name: set() for name in self._declared})
+        for index, record in enumerate(records):
+            try:
+                row = self.row(record)
+                self._check(record, row)
+                folders[folder_of(self._levels, row, record.timestamp_ms)].append(record)
+                if self._tabular:
+                    _add_kinds(kinds, row)
+            except ValueError as error:
+                rejected[str(error)].append(index)
+        if rejected:
+            cause = next(iter(rejected))
+            raise Rejected(cause, *rejected[cause])
+        inferred = {name: common_type(each) for name, each in kinds.items() if name not in self._metadata}
+        return Contents(folders, inferred | self._declared | self._metadata)
+
+    def row(self, record: Record) -> dict[str, Any]:
+        """The record's fields, and its metadata if that is written."""
+        if record.value is None and not self._metadata:
+            raise ValueError("a tombstone can only be written with metadata = true")
+        try:
+            row = {} if record.value is None else decode_object(record.value)
+        except ValueError:
+            raise ValueError("the value is not a JSON object") from None
+        if taken := self._metadata.keys() & row.keys():
+            raise ValueError(
+                f"the field {min(taken)!r} is a metadata column; rename it or set metadata = false"
+            )
+        return row | _metadata_of(record) if self._metadata else row
+
+    def _check(self, record: Record, row: dict[str, Any]) -> None:
+        if self._tabular and not (row or self._declared):
+            raise ValueError("the value has no fields")
+        if record.value and record.value.count(b"[") + record.value.count(b"{") > _MAX_DEPTH:
+            _check_depth(row)
+        for name, convert in self._converters.items():
+            try:
+                if row.get(name) is not None:
+                    convert(row[name])
+            except CONVERSION_ERRORS:
+                raise ValueError(f"the field {name!r} does not fit the type {self._declared[name]}") from None
+
+
+def _metadata_of(record: Record) -> dict[str, Any]:
+    try:
+        timestamp = as_time(record.timestamp_ms).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    except ValueError:
+        raise ValueError("the record's timestamp is after the year 9999") from None
+    key = None if record.key is None else record.key.decode(errors="backslashreplace")
+    return dict(
+        zip(_METADATA, (key, record.partition, record.offset, timestamp, record.value is None), strict=True)
+    )
+
+
+def _add_kinds(kinds: defaultdict[str, set[str]], row: dict[str, Any]) -> None:
+    if len(kinds) + len(row) > MAX_COLUMNS and len(kinds.keys() | row.keys()) > MAX_COLUMNS:
+        raise ValueError(f"the file would have more than {MAX_COLUMNS} columns; nest the fields or use jsonl")
+    for name, value in row.items():
+        kinds[name].add(kind_of(value))
+
+
+def _check_depth(row: dict[str, Any]) -> None:
+    """A value near the recursion limit could pass here and fail when it is written, too late to reject it."""
+    level: list[Any] = [row]
+    for _ in range(_MAX_DEPTH):
+        children = (child for each in level for child in (each.values() if isinstance(each, dict) else each))
+        if not (level := [child for child in children if isinstance(child, dict | list)]):
+            return
+    raise ValueError(f"the value is nested more than {_MAX_DEPTH} levels deep")

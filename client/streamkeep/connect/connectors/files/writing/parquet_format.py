@@ -1,0 +1,59 @@
+"""Rows as a Parquet file. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from streamkeep.connect.connectors.files.writing.columns import converter, decimal_size
+
+_DECODED_ROWS = 1_000
+_ROW_GROUP_CELLS = 4_000_000
+"""Nulls take memory too, so sparse rows are bounded by cells and not by the size of their records."""
+_TYPES = {
+    "text": pa.string(),
+    "integer": pa.int64(),
+    "double": pa.float64(),
+    "boolean": pa.bool_(),
+    "date": pa.date32(),
+    "timestamp": pa.timestamp("us", "UTC"),
+    "json": pa.json_(),
+    "null": pa.null(),
+}
+
+
+def parquet_file(rows: Iterator[dict[str, Any]], columns: Mapping[str, str], compression: str) -> bytes:
+    """The rows must fit the columns."""
+    schema = pa.schema({name: _arrow_type(column_type) for name, column_type in columns.items()})
+    batches = _batches(rows, columns, schema)
+    batches_per_group = max(1, _ROW_GROUP_CELLS // (len(columns) * _DECODED_ROWS))
+    output = pa.BufferOutputStream()
+    with pq.ParquetWriter(output, schema, compression=compression, write_page_checksum=True) as writer:
+        while group := list(islice(batches, batches_per_group)):
+            writer.write_table(pa.Table.from_batches(group))
+    return bytes(output.getvalue())
+
+
+def _batches(
+    rows: Iterator[dict[str, Any]], columns: Mapping[str, str], schema: pa.Schema
+) -> Iterator[pa.RecordBatch]:
+    while chunk := list(islice(rows, _DECODED_ROWS)):
+        arrays = [
+            _array([row.get(name) for row in chunk], column_type) for name, column_type in columns.items()
+        ]
+        yield pa.record_batch(arrays, schema=schema)
+
+
+def _array(values: list[Any], column_type: str) -> pa.Array:
+    if column_type == "null":
+        return pa.nulls(len(values))
+    convert = converter(column_type)
+    return pa.array([None if value is None else convert(value) for value in values], _arrow_type(column_type))
+
+
+def _arrow_type(column_type: str) -> pa.DataType:
+    return pa.decimal128(*size) if (size := decimal_size(column_type)) else _TYPES[column_type]

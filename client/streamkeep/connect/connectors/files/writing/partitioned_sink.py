@@ -1,0 +1,114 @@
+"""What the files sink and the objects sink share: everything but the destination."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+from abc import abstractmethod
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Literal, Protocol
+
+from streamkeep.connect import Batching, PlannedSink, Range, Record
+from streamkeep.connect.connectors.files.extras import require_parquet
+from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
+from streamkeep.connect.connectors.files.writing.paths import path_of
+from streamkeep.connect.connectors.files.writing.text_formats import csv_file, jsonl_file
+from streamkeep_common.limits import MIB
+
+Format = Literal["parquet", "jsonl", "csv"]
+
+
+class Destination(Protocol):
+    """A folder or a bucket."""
+
+    async def check(self) -> None:
+        """Raise if it cannot be used."""
+
+    async def create(self, name: str, data: bytes) -> None:
+        """Write a file atomically and durably, unless it exists."""
+
+
+@dataclass(kw_only=True)
+class PartitionedSink(PlannedSink[Contents]):
+    """Writes each range of a partition as one file per folder."""
+
+    format: Format = "parquet"
+    """The format of the files."""
+    compression: Literal["none", "gzip", "snappy", "zstd"] | None = None
+    """Default: zstd for Parquet, and none for CSV and JSON Lines, which can also take gzip."""
+    partition_by: tuple[str, ...] = ()
+    """Levels of folders: a field; `year`, `month`, `day` or `hour` of the record's time; or `day(field)`."""
+    columns: dict[str, str] = field(default_factory=dict)
+    """Fixed types by field: text, integer, double, boolean, date, timestamp, json or decimal(P,S)."""
+    metadata: bool = True
+    """Add the columns `_key`, `_partition`, `_offset`, `_timestamp` and `_deleted`. Tombstones need them."""
+    spreadsheet: bool = True
+    """CSV: write a byte order mark, and an apostrophe before text that a spreadsheet would evaluate."""
+    flush_seconds: float = 60
+    """Write a partition's records when the first has waited this long."""
+    flush_records: int = 250_000
+    """Write a partition's records when there are this many."""
+    flush_bytes: int = 64 * MIB
+    """Write a partition's records when they have this size."""
+    buffer_bytes: int = 128 * MIB
+    """Write the largest partition early when all of them together hold this much."""
+
+    layout_settings = ("format", "compression", "partition_by", "columns", "metadata", "spreadsheet")
+
+    def __post_init__(self) -> None:
+        if self.format != "parquet" and self.compression in ("snappy", "zstd"):
+            raise ValueError(f"compression: {self.format} takes gzip or none")
+        if not self.flush_seconds >= 0:
+            raise ValueError("flush_seconds: must not be negative")
+        if min(self.flush_records, self.flush_bytes, self.buffer_bytes) < 1:
+            raise ValueError("flush_records, flush_bytes and buffer_bytes must be at least 1")
+        self._layout = Layout(
+            self.partition_by, self.columns, metadata=self.metadata, tabular=self.format != "jsonl"
+        )
+        self._destination = self.destination()
+
+    @abstractmethod
+    def destination(self) -> Destination:
+        """Where the files go. Raises ValueError for bad settings, and connects to nothing."""
+
+    async def open(self) -> None:
+        """Find a missing library now, before a plan is made that needs it."""
+        if self.format == "parquet":
+            require_parquet()
+
+    async def check(self) -> None:
+        """Check the library and the destination."""
+        await self.open()
+        await self._destination.check()
+
+    def batching(self) -> Batching:
+        """The flush settings."""
+        return Batching(self.flush_records, self.flush_bytes, self.flush_seconds, self.buffer_bytes)
+
+    async def encode(self, span: Range, records: Sequence[Record]) -> Contents:  # noqa: ARG002
+        """Reject what does not fit, and divide the rest among folders."""
+        return await asyncio.to_thread(self._layout.arrange, records)
+
+    async def store(self, span: Range, encoded: Contents) -> None:
+        """One file is in memory at a time, however many folders the range touches."""
+        extension = self.format + (".gz" if self.compression == "gzip" and self.format != "parquet" else "")
+        for folder, records in encoded.folders.items():
+            path = path_of(span, folder, self.context.id, extension)
+            await self._destination.create(
+                path, await asyncio.to_thread(self._render, records, encoded.columns)
+            )
+            self.context.details["last_file"] = path
+
+    def _render(self, records: list[Record], columns: dict[str, str]) -> bytes:
+        rows = map(self._layout.row, records)
+        if self.format == "parquet":
+            from streamkeep.connect.connectors.files.writing.parquet_format import parquet_file
+
+            return parquet_file(rows, columns, self.compression or "zstd")
+        data = (
+            csv_file(rows, columns, spreadsheet=self.spreadsheet)
+            if self.format == "csv"
+            else jsonl_file(rows)
+        )
+        return gzip.compress(data, compresslevel=6, mtime=0) if self.compression == "gzip" else data

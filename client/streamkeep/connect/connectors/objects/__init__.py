@@ -1,0 +1,1 @@
+"""Topics as partitioned files in object storage. See docs/connect-objects.md."""

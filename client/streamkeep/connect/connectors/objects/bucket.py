@@ -1,0 +1,71 @@
+"""A bucket of S3, Google Cloud Storage or Azure Blob Storage as the destination of files."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from typing import Any
+from urllib.parse import urlsplit
+
+from obstore.exceptions import AlreadyExistsError, BaseError
+from obstore.store import from_url
+
+from streamkeep.connect import Unavailable
+
+_SCHEMES = ("s3", "gs", "az", "abfs", "abfss")
+_REQUEST_TIMEOUT = timedelta(minutes=5)
+_ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", re.DOTALL)
+
+
+class Bucket:
+    """Each file is one PUT, so a crash leaves no unfinished multipart upload behind."""
+
+    def __init__(self, url: str, options: dict[str, Any]) -> None:
+        parts = urlsplit(url)
+        if parts.scheme not in _SCHEMES or not parts.netloc or parts.password or parts.query:
+            raise ValueError(
+                "url: must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or a folder"
+            )
+        self._url = url
+        self._is_conditional = options.get("conditional_put") != "disabled"
+        client: Any = {"timeout": _REQUEST_TIMEOUT}
+        if endpoint := str(options.get("endpoint", "")):
+            if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
+                raise ValueError("options: endpoint must be a URL such as https://host:9000")
+            client["allow_http"] = endpoint.startswith("http://")
+        try:
+            # The library retries briefly. Longer outages are the runtime's, which shows them in the status.
+            self._store = from_url(url, client_options=client, retry_config={"max_retries": 2}, **options)
+        except BaseError as error:
+            raise ValueError(f"options: {_cause(error)}") from None
+
+    async def check(self) -> None:
+        """List the prefix, which needs the bucket and valid credentials."""
+        with self._errors("list"):
+            await anext(self._store.list(chunk_size=1), None)
+
+    async def create(self, name: str, data: bytes) -> None:
+        """Write an object, unless it exists."""
+        with self._errors("write to"):
+            try:
+                await self._store.put_async(
+                    name, data, mode="create" if self._is_conditional else "overwrite", use_multipart=False
+                )
+            except AlreadyExistsError:
+                # The library also reports 409 Conflict this way, which does not mean that the object exists.
+                await self._store.head_async(name)
+
+    @contextmanager
+    def _errors(self, action: str) -> Iterator[None]:
+        try:
+            yield
+        except (BaseError, OSError) as error:
+            raise Unavailable(f"cannot {action} {self._url}: {_cause(error)}") from None
+
+
+def _cause(error: Exception) -> str:
+    """The server's own words if it sent any, and never the library's debug dump."""
+    message = str(error).partition("\n\nDebug source")[0]
+    return (f"{found[2]} ({found[1]})" if (found := _ERROR_BODY.search(message)) else message)[:1000]

@@ -1,0 +1,32 @@
+"""The objects sink."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from urllib.parse import unquote
+
+from streamkeep.connect import Secret
+from streamkeep.connect.connectors.files.writing.folder import Folder
+from streamkeep.connect.connectors.files.writing.partitioned_sink import Destination, PartitionedSink
+from streamkeep.connect.connectors.objects.bucket import Bucket
+
+
+@dataclass(kw_only=True)
+class ObjectsSink(PartitionedSink):
+    """Writes topics as partitioned Parquet, JSON Lines or CSV to S3, GCS, Azure or a folder, exactly once."""
+
+    url: str
+    """`s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix`, or the path of a folder."""
+    options: dict[str, str | bool] = field(default_factory=dict)
+    """Options of the store, such as `endpoint`, `region` or `account_name`."""
+    credentials: dict[str, Secret] = field(default_factory=dict)
+    """Secret options, such as `secret_access_key`. Default: the provider's environment variables, and then
+    the machine's own identity."""
+
+    def destination(self) -> Destination:
+        """The bucket or the folder."""
+        if self.url.startswith("file:///"):
+            return Folder(unquote(self.url.removeprefix("file://")))
+        return (
+            Bucket(self.url, {**self.options, **self.credentials}) if "://" in self.url else Folder(self.url)
+        )

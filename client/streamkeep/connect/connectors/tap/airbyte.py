@@ -1,0 +1,106 @@
+"""The Airbyte protocol. Pure."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from functools import reduce
+from typing import Any
+
+from streamkeep.connect.connectors.files.values import decode, decode_object, encode, key_of
+from streamkeep.connect.connectors.tap.protocol import Protocol, Row, State, require_streams
+
+log = logging.getLogger(__name__)
+
+
+class Airbyte(Protocol):
+    """The catalog names the keys, and a STATE message usually covers one stream."""
+
+    discover_arguments = ("discover",)
+    read_arguments = ("read",)
+    check_arguments = ("check",)
+
+    def select(self, discovered: bytes, streams: Sequence[str]) -> Any:
+        """A configured catalog, incremental wherever a stream has a cursor."""
+        messages = [decode_object(line) for line in discovered.splitlines() if line.startswith(b"{")]
+        offered = {message.get("type"): message for message in messages}["CATALOG"]["catalog"]["streams"]
+        require_streams(streams, {_name(stream) for stream in offered})
+        return {
+            "streams": [_configured(stream) for stream in offered if not streams or _name(stream) in streams]
+        }
+
+    def begin(self, catalog: Any, state: str | None) -> None:
+        """Streams that send no state in this run keep the one they had."""
+        self._keys = {_name(each["stream"]): each.get("primary_key") or [] for each in catalog["streams"]}
+        stored = decode(state.encode()) if state else []
+        self._states = {_owner(each): each for each in stored} if isinstance(stored, list) else {}
+
+    def parse(self, line: bytes) -> Row | State | None:
+        """One message."""
+        message = decode_object(line)
+        match message["type"]:
+            case "RECORD":
+                return self._row(message["record"])
+            case "STATE":
+                return State(encode(self._merge(message["state"])).decode())
+            case "LOG":
+                is_warning = message["log"]["level"] in ("WARN", "ERROR", "FATAL")
+                log.log(
+                    logging.WARNING if is_warning else logging.DEBUG, "%.2000r", message["log"]["message"]
+                )
+            case "CONTROL":
+                log.warning("the source asks to change its settings, as for a new token; this is not stored")
+        return None
+
+    def failure(self, line: bytes) -> str | None:
+        """A source reports errors in messages, and may exit with status 0 after them."""
+        if b'"ERROR"' not in line and b'"FAILED"' not in line:
+            return None
+        match decode_object(line):
+            case {"type": "TRACE", "trace": {"type": "ERROR", "error": error}}:
+                return " ".join(
+                    dict.fromkeys(
+                        str(error[key]) for key in ("message", "internal_message") if error.get(key)
+                    )
+                )
+            case {"type": "CONNECTION_STATUS", "connectionStatus": {"status": "FAILED"} as status}:
+                return str(status.get("message", "the connection check failed"))
+        return None
+
+    def _row(self, record: dict[str, Any]) -> Row:
+        stream, data = _name(record, "stream"), record["data"]
+        key = {".".join(path): reduce(_child, path, data) for path in self._keys.get(stream, ())}
+        return Row(stream, encode(data), key_of(key, tuple(key)))
+
+    def _merge(self, state: dict[str, Any]) -> Any:
+        if state.get("type", "LEGACY") == "LEGACY":
+            return state["data"]
+        self._states[_owner(state)] = {
+            key: state[key] for key in ("type", "stream", "global") if key in state
+        }
+        return list(self._states.values())
+
+
+def _child(value: Any, name: str) -> Any:
+    """Sources leave out fields that are null."""
+    return None if value is None else value.get(name)
+
+
+def _name(stream: dict[str, Any], field: str = "name") -> str:
+    return ".".join(filter(None, (stream.get("namespace"), stream[field])))
+
+
+def _owner(state: dict[str, Any]) -> str | None:
+    return _name(state["stream"]["stream_descriptor"]) if state["type"] == "STREAM" else None
+
+
+def _configured(stream: dict[str, Any]) -> dict[str, Any]:
+    has_cursor = stream.get("source_defined_cursor") or stream.get("default_cursor_field")
+    is_incremental = has_cursor and "incremental" in stream.get("supported_sync_modes", ())
+    return {
+        "stream": stream,
+        "sync_mode": "incremental" if is_incremental else "full_refresh",
+        "destination_sync_mode": "append",
+        "cursor_field": stream.get("default_cursor_field") or [],
+        "primary_key": stream.get("source_defined_primary_key") or [],
+    }

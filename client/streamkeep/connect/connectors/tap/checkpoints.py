@@ -1,0 +1,83 @@
+"""Collects a tap's records until a STATE message covers them. Pure.
+
+They wait in memory and not in an open transaction, which a slow tap would let time out, and which would hold
+up the topic's readers.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from typing import TypedDict
+
+from streamkeep.connect import Batch, Record, Refused
+from streamkeep.connect.connectors.tap.protocol import MALFORMED, Protocol, Row, State
+from streamkeep_common.limits import MAX_TOPIC_NAME
+
+log = logging.getLogger(__name__)
+
+_RECORD_OVERHEAD_BYTES = 200
+
+
+class Offset(TypedDict):
+    """The tap's last state, and when the run ended if it has."""
+
+    state: str | None
+    finished_ms: int | None
+
+
+class Checkpoints:
+    """Turns the lines of one run into batches."""
+
+    def __init__(self, protocol: Protocol, prefix: str, state: str | None, max_bytes: int) -> None:
+        self._protocol = protocol
+        self._prefix = prefix
+        self._state = state
+        self._max_bytes = max_bytes
+        self._topics: dict[str, str] = {}
+        self._records: list[Record] = []
+        self._rejected: list[tuple[Record, str]] = []
+        self._bytes = 0
+
+    def add(self, line: bytes) -> Batch[Offset] | None:
+        """A batch, if the line is a STATE message or too much is waiting for one."""
+        match self._parse(line):
+            case State(text):
+                self._state = text
+                return self.flush()
+            case Row(stream, value, key):
+                self._records.append(Record(self._topic(stream), value, key))
+                self._bytes += len(value) + _RECORD_OVERHEAD_BYTES
+        return self.flush() if self._bytes >= self._max_bytes else None
+
+    def flush(self, finished_ms: int | None = None) -> Batch[Offset]:
+        """All that is waiting, with the last state."""
+        batch = Batch(
+            self._records, Offset(state=self._state, finished_ms=finished_ms), rejected=self._rejected
+        )
+        self._records, self._rejected, self._bytes = [], [], 0
+        return batch
+
+    def _parse(self, line: bytes) -> Row | State | None:
+        try:
+            return self._protocol.parse(line)
+        except MALFORMED as error:
+            if b'"type"' in line or line.startswith(b'{"'):
+                cause = f"{error} is missing" if isinstance(error, KeyError) else error
+                self._rejected.append(
+                    (Record(self._prefix, line.rstrip()), f"malformed tap message: {cause}")
+                )
+                self._bytes += len(line) + _RECORD_OVERHEAD_BYTES
+            elif line.strip():
+                log.info("the tap printed %r", line.decode(errors="replace").strip())
+            return None
+
+    def _topic(self, stream: str) -> str:
+        if stream not in self._topics:
+            topic = f"{self._prefix}.{re.sub(r'[^A-Za-z0-9._-]', '_', stream)}"[:MAX_TOPIC_NAME]
+            if topic in self._topics.values():
+                raise Refused(
+                    f"the stream {stream!r} would share the topic {topic} with another; select one of them"
+                )
+            self._topics[stream] = topic
+        return self._topics[stream]

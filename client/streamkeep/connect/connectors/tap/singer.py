@@ -1,0 +1,59 @@
+"""The Singer protocol. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from streamkeep.connect import Refused
+from streamkeep.connect.connectors.files.values import decode_object, encode, key_of
+from streamkeep.connect.connectors.tap.protocol import Protocol, Row, State, require_streams
+
+
+class Singer(Protocol):
+    """SCHEMA messages name the keys, and each STATE message replaces the one before."""
+
+    discover_arguments = ("--discover",)
+    read_arguments = ()
+
+    def select(self, discovered: bytes, streams: Sequence[str]) -> Any:
+        """Mark streams as selected in the tap's own catalog."""
+        catalog = decode_object(discovered)
+        require_streams(streams, {name for stream in catalog["streams"] for name in _names(stream)})
+        for stream in catalog["streams"]:
+            _mark(stream, selected=not streams or not _names(stream).isdisjoint(streams))
+        return catalog
+
+    def begin(self, catalog: Any, state: str | None) -> None:  # noqa: ARG002
+        """A Singer tap announces all that is needed in its messages."""
+        self._keys: dict[str, tuple[str, ...]] = {}
+
+    def parse(self, line: bytes) -> Row | State | None:
+        """One message."""
+        message = decode_object(line)
+        match message["type"].upper():
+            case "RECORD":
+                stream, record = str(message["stream"]), message["record"]
+                return Row(stream, encode(record), key_of(record, self._keys.get(stream, ())))
+            case "STATE":
+                return State(encode(message["value"]).decode())
+            case "SCHEMA":
+                keys = message.get("key_properties") or ()
+                self._keys[message["stream"]] = (keys,) if isinstance(keys, str) else tuple(keys)
+            case "BATCH":
+                raise Refused(
+                    "the tap sends BATCH files instead of records; remove batch_config from its settings"
+                )
+        return None
+
+
+def _names(stream: dict[str, Any]) -> set[str]:
+    return {stream[name] for name in ("stream", "tap_stream_id") if name in stream}
+
+
+def _mark(stream: dict[str, Any], *, selected: bool) -> None:
+    entries = stream.setdefault("metadata", [])
+    if all(entry["breadcrumb"] for entry in entries):
+        entries.append({"breadcrumb": [], "metadata": {}})
+    for entry in entries:
+        entry["metadata"]["selected"] = selected and entry["metadata"].get("inclusion") != "unsupported"

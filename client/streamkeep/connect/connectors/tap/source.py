@@ -1,0 +1,127 @@
+"""The tap source: its settings, and the steps of a run."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Literal
+
+from streamkeep.connect import Batch, Refused, Source
+from streamkeep.connect.connectors.files.values import decode_object, encode
+from streamkeep.connect.connectors.tap.airbyte import Airbyte
+from streamkeep.connect.connectors.tap.checkpoints import Checkpoints, Offset
+from streamkeep.connect.connectors.tap.process import MAX_LINE_BYTES, Program
+from streamkeep.connect.connectors.tap.protocol import MALFORMED
+from streamkeep.connect.connectors.tap.singer import Singer
+from streamkeep_common.limits import MIB
+from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.text_files import text_of
+
+
+@dataclass(kw_only=True)
+class TapSource(Source[Offset]):
+    """Runs a Singer tap or an Airbyte source at intervals, and writes each of its streams to a topic."""
+
+    command: str | tuple[str, ...]
+    """The program, or a list of it and its first arguments. No shell is involved."""
+    protocol: Literal["singer", "airbyte"] = "singer"
+    """The protocol that the program speaks."""
+    settings: dict[str, Any] = field(default_factory=dict)
+    """The tap's own configuration. Give secrets as `${env:...}` or `${file:...}`."""
+    streams: tuple[str, ...] = ()
+    """The streams to read. Default: all."""
+    catalog: str | None = None
+    """A catalog file to use instead of discovery, for choosing fields or replication methods."""
+    discover: bool = True
+    """Set to false for a Singer tap that has no catalog."""
+    topic_prefix: str | None = None
+    """Topics are named `<topic_prefix>.<stream>`. Default: the connector's name."""
+    environment: dict[str, str] = field(default_factory=dict)
+    """Environment variables for the tap, which inherits only basic ones such as PATH."""
+    interval_seconds: float = 3600
+    """The time from the end of one run to the start of the next."""
+    idle_timeout_seconds: float = 3600
+    """A tap that writes nothing for this long is stopped and tried again."""
+    buffer_bytes: int = 64 * MIB
+    """How much may wait for a STATE message. More is written without one, and a failure then repeats it."""
+
+    def __post_init__(self) -> None:
+        if not self.command:
+            raise ValueError("command: must not be empty")
+        if self.streams and (self.catalog or not self.discover):
+            raise ValueError(
+                "streams: needs discovery, so it cannot be combined with catalog or discover = false"
+            )
+        if self.protocol == "airbyte" and not (self.discover or self.catalog):
+            raise ValueError("discover: an Airbyte source needs discovery or a catalog")
+        if not (self.interval_seconds >= 0 and self.idle_timeout_seconds > 0 and self.buffer_bytes > 0):
+            raise ValueError("interval_seconds, idle_timeout_seconds and buffer_bytes must be positive")
+        self._protocol = Airbyte() if self.protocol == "airbyte" else Singer()
+
+    async def check(self) -> None:
+        """Run the tap's own check, if its protocol has one, and its discovery."""
+        if self._protocol.check_arguments:
+            await self._output(self._protocol.check_arguments)
+        await self._prepare(None)
+
+    async def read(self, part: str, offset: Offset | None) -> AsyncIterator[Batch[Offset]]:  # noqa: ARG002
+        """One run, if it is due. A run that did not finish is always due."""
+        clock = RealClock()
+        state, finished_ms = (offset["state"], offset["finished_ms"]) if offset else (None, None)
+        if (
+            finished_ms
+            and 0 <= (clock.now_ms() - finished_ms) / 1000 < self.interval_seconds
+            and not self.context.once
+        ):
+            return
+        self._program.remove_leftovers()
+        files = await self._prepare(state)
+        checkpoints = Checkpoints(
+            self._protocol, self.topic_prefix or self.context.name, state, self.buffer_bytes
+        )
+        async with aclosing(self._program.lines(self._protocol.read_arguments, files)) as lines:
+            async for line in lines:
+                if batch := checkpoints.add(line):
+                    yield batch
+        yield checkpoints.flush(finished_ms=clock.now_ms())
+
+    @property
+    def _program(self) -> Program:
+        command = (self.command,) if isinstance(self.command, str) else self.command
+        return Program(
+            command, self.environment, self.idle_timeout_seconds, self.context.id, self._protocol.failure
+        )
+
+    async def _prepare(self, state: str | None) -> dict[str, bytes]:
+        """The input files of a run."""
+        try:
+            catalog = await self._catalog()
+            self._protocol.begin(catalog, state)
+        except MALFORMED as error:
+            origin = self.catalog or "the output of discovery"
+            raise Refused(f"{origin} is not a catalog of protocol = {self.protocol!r}: {error!r}") from None
+        files = {
+            "config": encode(self.settings),
+            "catalog": catalog and encode(catalog),
+            "state": (state or "").encode(),
+        }
+        return {name: data for name, data in files.items() if data}
+
+    async def _catalog(self) -> Any:
+        if self.catalog:
+            return decode_object(text_of(await asyncio.to_thread(Path(self.catalog).read_bytes)).encode())
+        if self.discover:
+            return self._protocol.select(await self._output(self._protocol.discover_arguments), self.streams)
+        return None
+
+    async def _output(self, arguments: Sequence[str]) -> bytes:
+        output = bytearray()
+        async with aclosing(self._program.lines(arguments, {"config": encode(self.settings)})) as lines:
+            async for line in lines:
+                output += line
+                if len(output) > MAX_LINE_BYTES:
+                    raise Refused(f"the output of {arguments[0]} exceeds {MAX_LINE_BYTES // MIB} MiB")
+        return bytes(output)

@@ -1,0 +1,166 @@
+import json
+import os
+import secrets
+import sys
+from pathlib import Path
+
+import pytest
+
+from streamkeep.connect import Context, Refused, Unavailable
+from streamkeep.connect.connectors.tap.source import TapSource
+
+COMMAND = (sys.executable, "-S", str(Path(__file__).with_name("scripted_tap.py")))
+SCHEMA = {"type": "SCHEMA", "stream": "a b", "key_properties": ["id"]}
+AIRBYTE_STREAMS = [
+    {"name": "a", "supported_sync_modes": ["incremental"], "source_defined_cursor": True},
+    {"name": "b", "namespace": "n", "source_defined_primary_key": [["user", "id"]]},
+]
+CATALOGS = {
+    "singer": {"streams": [{"stream": "a b"}, {"stream": "other"}]},
+    "airbyte": {"type": "CATALOG", "catalog": {"streams": AIRBYTE_STREAMS}},
+}
+
+
+def record(number):
+    return {"type": "RECORD", "stream": "a b", "record": {"id": number}}
+
+
+def state(number):
+    return {"type": "STATE", "value": {"at": number}}
+
+
+def stream_state(name, number):
+    return {"type": "STREAM", "stream": {"stream_descriptor": {"name": name}, "stream_state": {"at": number}}}
+
+
+class Tap:
+    def __init__(self, notes):
+        self._notes = notes
+        self.batches = []
+
+    def source(self, script, protocol="singer", **settings):
+        script = {"notes": str(self._notes), "discover": [CATALOGS[protocol]]} | script
+        source = TapSource(**{"command": COMMAND, "protocol": protocol, "settings": script} | settings)
+        source.context = Context(name="c", id=secrets.token_hex(8), client=None)
+        return source
+
+    async def run(self, script, **settings):
+        async for batch in self.source(script, **settings).read(
+            "", self.batches[-1].offset if self.batches else None
+        ):
+            self.batches.append(batch)
+
+    @property
+    def given(self):
+        return json.loads(self._notes.read_text())
+
+    @property
+    def keys(self):
+        return [[int(each.key) for each in batch.records] for batch in self.batches]
+
+
+@pytest.fixture
+def tap(tmp_path):
+    return Tap(tmp_path / "notes")
+
+
+async def test_a_failed_run_keeps_what_a_state_covers_and_the_next_starts_there(tap):
+    with pytest.raises(Unavailable, match=r"status 1.*wrong password"):
+        await tap.run(
+            {"read": [SCHEMA, record(1), state(1), record(2), '{"type": "REC'], "error": "wrong password"}
+        )
+    await tap.run({"read": [SCHEMA, record(2)]})
+    assert (tap.keys, tap.given["state"]) == ([[1], [2]], {"at": 1})
+    assert tap.batches[0].records[0].topic == "c.a_b"
+
+
+async def test_the_interval_survives_a_restart(tap):
+    for interval_seconds, runs in [(3600, 1), (3600, 1), (0, 2)]:
+        await tap.run({}, interval_seconds=interval_seconds, discover=False)
+        assert len(tap.batches) == runs
+
+
+async def test_records_beyond_the_buffer_go_out_with_the_old_state(tap):
+    await tap.run({"read": [SCHEMA, record(1), record(2), record(3), state(3)]}, buffer_bytes=400)
+    assert (tap.keys, tap.batches[0].offset["state"]) == ([[1, 2], [3], []], None)
+
+
+async def test_numbers_keep_their_digits_noise_is_skipped_and_broken_messages_are_rejected(tap):
+    value = '{"n":0.12345678901234567890,"id":123456789012345678901234}'
+    await tap.run(
+        {"read": ["starting", "", f'{{"type":"RECORD","stream":"s","record":{value}}}', {"type": "RECORD"}]}
+    )
+    (batch,) = tap.batches
+    assert [each.value.decode() for each in batch.records] == [value]
+    assert [why for _, why in batch.rejected] == ["malformed tap message: 'stream' is missing"]
+
+
+async def test_only_the_named_streams_are_selected(tap):
+    await tap.run({}, streams=("other",))
+    assert [each["metadata"][0]["metadata"]["selected"] for each in tap.given["catalog"]["streams"]] == [
+        False,
+        True,
+    ]
+
+
+@pytest.mark.parametrize(
+    ("script", "settings", "cause"),
+    [
+        ({}, {"streams": ("typo",)}, "no 'typo'; it has a b, other"),
+        ({}, {"command": "./no-such-tap"}, "cannot run"),
+        ({"discover": ["usage: ..."]}, {}, "not a catalog"),
+        ({"read": [{"type": "BATCH"}]}, {}, "batch_config"),
+        ({"read": [record(1), record(2) | {"stream": "a/b"}]}, {}, "share the topic"),
+    ],
+)
+async def test_what_a_retry_cannot_fix_is_refused(tap, script, settings, cause):
+    with pytest.raises(Refused, match=cause):
+        await tap.run(script, **settings)
+
+
+async def test_stopping_ends_the_tap_and_removes_its_settings(tap):
+    batches = tap.source({"read": [state(1)], "hang": True}).read("", None)
+    await anext(batches)
+    folder = Path(tap.given["paths"]["config"]).parent
+    assert folder.stat().st_mode & 0o077 == 0
+    await batches.aclose()
+    assert not folder.exists()
+    with pytest.raises(ProcessLookupError):
+        os.kill(tap.given["pid"], 0)
+
+
+async def test_a_silent_tap_is_stopped(tap):
+    with pytest.raises(Unavailable, match="idle_timeout_seconds"):
+        await tap.run({"hang": True}, idle_timeout_seconds=0.1, discover=False)
+
+
+async def test_a_tap_does_not_inherit_the_workers_secrets(tap, monkeypatch):
+    monkeypatch.setenv("SHOP_DSN", "secret")
+    await tap.run({}, environment={"OWN": "1"})
+    assert {"SHOP_DSN", "OWN", "PATH"} & set(tap.given["env"]) == {"OWN", "PATH"}
+
+
+async def test_airbyte_states_are_kept_per_stream_across_runs(tap):
+    for states in ([stream_state("a", 1), stream_state("b", 1)], [stream_state("a", 2)], []):
+        await tap.run(
+            {"read": [{"type": "STATE", "state": each} for each in states]},
+            protocol="airbyte",
+            interval_seconds=0,
+        )
+    assert tap.given["state"] == [stream_state("a", 2), stream_state("b", 1)]
+    assert [each["sync_mode"] for each in tap.given["catalog"]["streams"]] == ["incremental", "full_refresh"]
+
+
+async def test_airbyte_records_have_their_namespace_and_primary_key(tap):
+    message = {"type": "RECORD", "record": {"stream": "b", "namespace": "n", "data": {"user": {"id": 7}}}}
+    await tap.run({"read": [message]}, protocol="airbyte")
+    assert (tap.keys, tap.batches[0].records[0].topic) == ([[7]], "c.n.b")
+
+
+async def test_airbyte_errors_count_even_with_exit_status_zero(tap):
+    failed = {"type": "CONNECTION_STATUS", "connectionStatus": {"status": "FAILED", "message": "bad token"}}
+    with pytest.raises(Unavailable, match="bad token"):
+        await tap.source({"check": [failed]}, "airbyte").check()
+    trace = {"type": "TRACE", "trace": {"type": "ERROR", "error": {"message": "rate limit"}}}
+    with pytest.raises(Unavailable, match="rate limit"):
+        await tap.run({"read": [trace]}, protocol="airbyte")
