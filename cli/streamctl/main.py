@@ -37,6 +37,9 @@ COMMANDS = {
     "streams": LazyCommand(
         "streamctl.commands.streams:streams", "Run, show and reset stream processing applications."
     ),
+    "connect": LazyCommand(
+        "streamctl.commands.connect:connect", "Bring data into topics and take it out, with connectors."
+    ),
     "config": LazyCommand(
         "streamctl.commands.config:config", "Show what may be set of topics and servers, and what is."
     ),

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeAlias
 
+from streamctl.connecting.shapes import CONNECT_SHAPES
+
 Shape: TypeAlias = "str | list[Shape] | Mapping[str, Shape]"
 
 _IDS: Shape = ["number"]
@@ -263,6 +265,7 @@ SHAPES: Mapping[str, Shape] = {
     "streams show": {"app": "text", "topology": "text"},
     "streams lag": _GROUP_LAG,
     "streams reset": ["text"],
+    **CONNECT_SHAPES,
     "group explain": {
         "group": "text",
         "lag": "number",
@@ -384,5 +387,6 @@ UNPROMISED = {
     "demo": "What it measured.",
     "coordinator recover": "What is given up and what is left.",
     "broker undrain": "Nothing.",
+    "connect worker": "Nothing.",
 }
 """Commands for people, whose data may change."""

@@ -40,6 +40,7 @@ EDGES = (
     "client/streamkeep/testing/",
     "client/streamkeep/blocking/portal.py",
     "client/streamkeep/connect/connectors/",
+    "client/streamkeep/connect/workers/child.py",
     "common/streamkeep_common/client_log.py",
     "cli/streamctl/",
 )

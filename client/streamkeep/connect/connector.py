@@ -65,7 +65,7 @@ class Source(Connector, ABC, Generic[OffsetT]):
 
     async def stored(self, part: str, offset: OffsetT) -> None:
         """Everything up to `offset` is committed and may be acknowledged. Called once a transaction, while
-        `read` is running. A crash can skip it."""
+        `read` runs or after it has returned. A crash can skip it."""
 
     async def initial_topics(self) -> Sequence[str]:
         """Topics to create after `open`, even if they get no record. Others are created at first use."""

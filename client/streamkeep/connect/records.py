@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from operator import length_hint
 from typing import Generic, NamedTuple, TypeVar
 
 OffsetT = TypeVar("OffsetT")
@@ -22,11 +23,18 @@ class Record:
     partition: int | None = None
     offset: int | None = None
 
+    def copy(self) -> Record:
+        """A record that can be changed without changing this one."""
+        headers = list(self.headers)
+        return Record(
+            self.topic, self.value, self.key, self.timestamp_ms, headers, self.partition, self.offset
+        )
+
 
 @dataclass(slots=True)
 class Batch(Generic[OffsetT]):
     """Records of a source, and the offset from which to read on after them: any JSON value up to 512 KiB.
-    They are stored in one transaction, which following batches may share. Do not change either afterwards.
+    They are stored in one transaction, which following batches may share.
 
     A batch without records only moves the offset. A `partial` batch is committed together with the next one
     that is not partial, which has to follow within `transaction_timeout_s`; its own offset is ignored.
@@ -62,3 +70,8 @@ class Range(NamedTuple):
     partition: Partition
     start: int
     end: int
+
+
+def size_of(records: Sequence[Record]) -> int:
+    """The bytes of their keys and values. What has no length counts as empty."""
+    return sum([length_hint(each.value) + length_hint(each.key) for each in records])

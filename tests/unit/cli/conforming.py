@@ -34,7 +34,7 @@ def faults(data: Any, shape: Shape, place: str = "$") -> Iterator[str]:
 
 
 def _scalar_faults(data: Any, shape: str, place: str) -> Iterator[str]:
-    if data is None and shape.endswith("?"):
+    if shape == "any" or (data is None and shape.endswith("?")):
         return
     kind = shape.removesuffix("?")
     is_flag = isinstance(data, bool)

@@ -1,0 +1,77 @@
+"""The commands that run connectors in this process."""
+
+from __future__ import annotations
+
+import logging
+
+from streamctl import interrupts
+from streamctl.cluster import ask
+from streamctl.connecting.control import with_control
+from streamctl.contexts.target import find_target
+from streamctl.failures import CommandError
+from streamctl.invocation import Invocation
+from streamctl.output import emit, note
+from streamkeep.connect.control.log import ControlLog, open_control
+from streamkeep.connect.control.state import Status
+from streamkeep.connect.control.topics import topic_exists
+from streamkeep.connect.settings.definition import Definition
+from streamkeep.connect.settings.policy import Policy
+from streamkeep.connect.tasks.progress import error_text
+from streamkeep.connect.workers.child import LOG_FORMAT
+from streamkeep.connect.workers.connection import Connection
+from streamkeep.connect.workers.standalone import Standalone, check_runtime
+from streamkeep.connect.workers.worker import run_worker
+
+
+def check(invocation: Invocation, definition: Definition) -> None:
+    async def work(log: ControlLog) -> None:
+        runtime = check_runtime(log, definition)
+        context = runtime.context()
+        try:
+            await runtime.factory().create(context).check()
+        except Exception as error:
+            raise CommandError(context.redact(error_text(error))) from None
+        for topic in definition.topics:
+            if not await topic_exists(log.client, topic):
+                note(f"The topic '{topic}' does not exist yet.")
+
+    with_control(invocation, work)
+    emit(invocation, {"name": definition.name, "ok": True})
+    note(f"{definition.name} is ready to run.")
+
+
+def run(invocation: Invocation, definition: Definition, *, once: bool) -> None:
+    connection = _prepare(invocation)
+
+    async def work() -> list[Status]:
+        async with connection.client() as client, open_control(client) as log:
+            standalone = Standalone(log, connection, definition, once=once)
+            try:
+                await standalone.run()
+            finally:
+                _summarize(invocation, definition.name, standalone.statuses())
+            return standalone.statuses()
+
+    for status in interrupts.run(work()):
+        if status.state == "refused":
+            raise CommandError(status.traceback if invocation.debug else status.error)
+
+
+def worker(invocation: Invocation, policy: Policy, session_timeout_s: float) -> None:
+    interrupts.run(run_worker(_prepare(invocation), policy, session_timeout_s))
+
+
+def _prepare(invocation: Invocation) -> Connection:
+    ask(invocation, lambda cluster: cluster.admin.describe_cluster())  # Says at once if there is no cluster.
+    logging.basicConfig(level=logging.WARNING, format=LOG_FORMAT)
+    if not invocation.debug:
+        logging.getLogger("streamkeep.connect").setLevel(logging.INFO)
+    return Connection(find_target(invocation).bootstrap)
+
+
+def _summarize(invocation: Invocation, name: str, statuses: list[Status]) -> None:
+    totals = {key: sum(getattr(each, key) for each in statuses) for key in ("records", "bytes", "rejected")}
+    if invocation.is_data:
+        emit(invocation, {"name": name, **totals})
+    elif statuses:
+        note(f"{name}: {', '.join(f'{count:,} {key}' for key, count in totals.items())}.")

@@ -1,0 +1,1 @@
+"""What Connect keeps in the cluster: the control topic and the offsets topic."""

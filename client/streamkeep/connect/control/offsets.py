@@ -1,0 +1,96 @@
+"""The offsets topic. A key is `<id>/<part>`, or `<id>/<part>/<entry>` for incremental offsets, with part and
+entry percent-encoded. A value is JSON. All keys of a connector are in one partition.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import zlib
+from collections.abc import Mapping
+from contextlib import aclosing
+from typing import Any
+from urllib.parse import quote, unquote
+
+from streamkeep.client import Client
+from streamkeep.connect.control.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC, high_watermark
+from streamkeep.connect.errors import Refused
+from streamkeep.consumer.consumer import Consumer
+from streamkeep.producer.delivery import Deliveries
+from streamkeep.producer.producer import Producer
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.limits import KIB, MAX_TRANSACTIONAL_ID
+
+MAX_OFFSET_BYTES = 512 * KIB
+
+OffsetKey = tuple[str, ...]
+"""A part, or a part and an entry."""
+
+
+class OffsetStore:
+    """The offsets of one connector."""
+
+    def __init__(self, client: Client, connector_id: str) -> None:
+        self._client = client
+        self._id = connector_id
+        self._partition = TopicPartition(
+            OFFSETS_TOPIC, zlib.crc32(connector_id.encode()) % OFFSETS_PARTITIONS
+        )
+
+    def transactional_id(self, part: str) -> str:
+        name = f"connect.{self._id}.{_quote(part)}"
+        if len(name) <= MAX_TRANSACTIONAL_ID:
+            return name
+        return f"connect.{self._id}.#{hashlib.sha256(name.encode()).hexdigest()}"
+
+    async def read(self, *, wait: bool = True) -> dict[OffsetKey, Any]:
+        """Another connector's open transaction may lie before this one's last commit. With `wait` it reads up
+        to the high watermark, and so waits for that transaction; without, the result may be outdated."""
+        prefix, found = f"{self._id}/".encode(), {}
+        async with Consumer(self._client) as consumer:
+            await consumer.assign([self._partition])
+            if wait:
+                ends = {self._partition: await high_watermark(self._client, self._partition)}
+            else:
+                ends = await consumer.end_offsets([self._partition])
+            async with aclosing(consumer.records(until=ends)) as records:
+                async for record in records:
+                    if record.key is not None and record.key.startswith(prefix):
+                        found[record.key] = record.value
+        return {_parse_key(key): json.loads(value) for key, value in found.items() if value is not None}
+
+    async def send(self, producer: Producer, offsets: Mapping[OffsetKey, object]) -> Deliveries:
+        """None deletes a key."""
+        keys = ["/".join([self._id, *map(_quote, key)]).encode() for key in offsets]
+        values = [None if each is None else encode_offset(each) for each in offsets.values()]
+        return await producer.send_many(OFFSETS_TOPIC, values, keys=keys, partition=self._partition.partition)
+
+    async def write(self, offsets: Mapping[OffsetKey, object]) -> None:
+        """Outside any transaction."""
+        async with Producer(self._client) as producer:
+            await (await self.send(producer, offsets))
+
+    async def delete(self) -> None:
+        known = await self.read(wait=False)
+        for part in sorted({key[0] for key in known}):
+            async with Producer(self._client, transactional_id=self.transactional_id(part)):
+                pass  # Starting it fences a reader that is still alive, and ends its transaction.
+        await self.write(dict.fromkeys(await self.read()))
+
+
+def encode_offset(offset: object) -> bytes:
+    try:
+        encoded = json.dumps(offset, separators=(",", ":")).encode()
+    except (TypeError, ValueError) as error:
+        raise Refused(f"the source's offset is not JSON: {error}") from None
+    if len(encoded) > MAX_OFFSET_BYTES:
+        raise Refused(f"the source's offset has {len(encoded):,} bytes, and the limit is 512 KiB")
+    return encoded
+
+
+def _quote(text: str) -> str:
+    return quote(text, safe="", errors="surrogatepass")
+
+
+def _parse_key(key: bytes) -> OffsetKey:
+    return tuple(unquote(piece, errors="surrogatepass") for piece in key.decode().split("/")[1:])

@@ -1,0 +1,145 @@
+"""The records of the control topic, and the state that they add up to. Values are JSON.
+
+connector/<name>    Entry       written by `streamctl connect` only
+task/<id>/<n>       Assignment  written by the leading worker
+status/<id>/<n>     Report      written by the task's worker
+cleaned/<id>        true        written when the id's offsets and outside state have been removed
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple, TypeAlias
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from streamkeep.connect.settings.definition import Definition
+
+Wanted: TypeAlias = Literal["running", "paused", "stopped", "deleting", "resetting"]
+Changes: TypeAlias = dict[str, object]
+"""Values by key; None deletes."""
+
+CLEANUP = -1
+"""The number of the task that carries out a deletion or reset."""
+
+STATES = ("refused", "retrying", "stalled", "unassigned", "starting", "running", "paused", "stopped")
+"""The worst first."""
+
+
+class TaskId(NamedTuple):
+    connector_id: str
+    number: int
+
+    def key(self, kind: Literal["task", "status"]) -> str:
+        return f"{kind}/{self.connector_id}/{self.number}"
+
+
+class Entry(Struct, frozen=True, kw_only=True):
+    """A connector as the operator wants it. Any change raises `version`, which restarts its tasks."""
+
+    id: str
+    definition: Definition
+    wanted: Wanted = "running"
+    version: int = 1
+    runner: str = ""
+    """The `run` process that has the connector, whose `[config]` is then not stored. Empty: workers."""
+    has_delete_hook: bool = True
+    next_id: str = ""
+    """The id that it takes when a reset is complete."""
+
+    @property
+    def key(self) -> str:
+        return f"connector/{self.definition.name}"
+
+    @property
+    def needs_cleanup(self) -> bool:
+        return self.wanted in ("deleting", "resetting")
+
+    @property
+    def tasks(self) -> list[TaskId]:
+        numbers = [CLEANUP] if self.needs_cleanup else range(self.definition.processes)
+        return [TaskId(self.id, number) for number in numbers]
+
+
+class Assignment(Struct, frozen=True):
+    worker: str
+    epoch: int
+    revoked: bool = False
+    """The worker is to stop the task and report that it has."""
+
+
+class Status(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The condition of a sink's task, or of one part of a source. Counts begin when the task starts."""
+
+    state: str
+    part: str = ""
+    since_ms: int = 0
+    attempts: int = 0
+    next_try_ms: int = 0
+    error: str = ""
+    traceback: str = ""
+    offset: Any = None
+    lag: int | None = None
+    records: int = 0
+    bytes: int = 0
+    rejected: int = 0
+    details: dict[str, Any] = {}
+
+    @property
+    def rank(self) -> int:
+        return STATES.index(self.state) if self.state in STATES else 0
+
+
+class Report(Struct, frozen=True, kw_only=True):
+    worker: str
+    epoch: int
+    version: int
+    statuses: list[Status] = []
+    pid: int | None = None
+    released: bool = False
+    """The task is not running on this worker."""
+
+
+class ControlState:
+    def __init__(self) -> None:
+        self.assignments: dict[TaskId, Assignment] = {}
+        self.reports: dict[TaskId, Report] = {}
+        self._entries: dict[str, Entry] = {}
+        self._cleaned: dict[str, bool] = {}
+
+    def apply(self, key: str, value: bytes | None) -> None:
+        """Raises ValueError for a malformed record. Unknown kinds, as of a later release, are ignored."""
+        match key.split("/"):
+            case ["connector", name]:
+                _put(self._entries, name, value, Entry)
+            case ["task", connector_id, number]:
+                _put(self.assignments, TaskId(connector_id, int(number)), value, Assignment)
+            case ["status", connector_id, number]:
+                _put(self.reports, TaskId(connector_id, int(number)), value, Report)
+            case ["cleaned", connector_id]:
+                _put(self._cleaned, connector_id, value, bool)
+
+    def entry(self, name: str) -> Entry | None:
+        """A worker completes a deletion under the id, not the name. So one that was suspended meanwhile
+        cannot remove a newer connector of that name."""
+        entry = self._entries.get(name)
+        if entry is None or entry.id not in self._cleaned:
+            return entry
+        return replace(entry, id=entry.next_id, next_id="", wanted="stopped") if entry.next_id else None
+
+    def entries(self) -> list[Entry]:
+        return [entry for name in sorted(self._entries) if (entry := self.entry(name))]
+
+    def is_released(self, task: TaskId) -> bool:
+        assignment, report = self.assignments[task], self.reports.get(task)
+        if report is None or not report.released:
+            return False
+        return (report.worker, report.epoch) == (assignment.worker, assignment.epoch)
+
+
+def _put(table: dict[Any, Any], key: object, value: bytes | None, kind: type) -> None:
+    if value is None:
+        table.pop(key, None)
+    else:
+        table[key] = msgspec.json.decode(value, type=kind)

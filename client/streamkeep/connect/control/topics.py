@@ -1,0 +1,61 @@
+"""Connect's own topics and groups. To brokers they are ordinary ones."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.connect.records import TopicSpec
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import TopicExistsError, UnknownGroupError, UnknownTopicError, raise_if_error
+from streamkeep_proto.v1.groups_pb2 import MemberInfo
+
+CONTROL_TOPIC = "__connect"
+OFFSETS_TOPIC = "__connect_offsets"
+OFFSETS_PARTITIONS = 12
+WORKERS_GROUP = "connect"
+STANDALONE_GROUP = "connect-standalone"
+"""`run` processes join it, so that `status` can tell whether they are alive."""
+
+CLOSE_TIMEOUT_MS = 1_000
+
+# Each start reads a partition from its beginning, and the active segment is never compacted.
+_COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "1MiB"}
+
+
+async def ensure_connect_topics(client: Client) -> None:
+    await ensure_topic(client, OFFSETS_TOPIC, TopicSpec(OFFSETS_PARTITIONS, _COMPACTED))
+    await ensure_topic(client, CONTROL_TOPIC, TopicSpec(1, _COMPACTED))
+
+
+async def topic_exists(client: Client, name: str) -> bool:
+    (topic,) = await Admin(client).describe_topics([name])
+    try:
+        raise_if_error(topic.error)
+    except UnknownTopicError:
+        return False
+    return True
+
+
+async def ensure_topic(client: Client, name: str, spec: TopicSpec, replication_factor: int = 0) -> None:
+    """It looks first, so that using an existing topic needs no right to create it."""
+    if not await topic_exists(client, name):
+        with suppress(TopicExistsError):
+            await Admin(client).create_topic(
+                name,
+                partitions=spec.partitions,
+                replication_factor=replication_factor,
+                settings=spec.settings,
+            )
+
+
+async def high_watermark(client: Client, partition: TopicPartition) -> int:
+    return (await Admin(client).list_offsets({partition: "latest"})).values_or_raise()[partition].offset
+
+
+async def members_of(client: Client, group: str) -> list[MemberInfo]:
+    try:
+        return list((await Admin(client).describe_groups([group])).values_or_raise()[group].members)
+    except UnknownGroupError:
+        return []

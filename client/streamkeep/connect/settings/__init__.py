@@ -1,0 +1,9 @@
+"""From a connector's TOML file to an instance of its class."""
+
+from importlib.util import find_spec
+
+if find_spec("msgspec") is None:
+    raise ModuleNotFoundError(
+        "running connectors needs the extra 'connect': pip install '.[connect]' in Streamkeep's checkout",
+        name="msgspec",
+    )

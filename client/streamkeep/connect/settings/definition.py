@@ -1,0 +1,105 @@
+"""A connector's definition: the top level of its TOML file."""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import Meta
+
+from streamkeep.connect.errors import Refused
+from streamkeep.connect.settings.schema import build
+from streamkeep_common.errors import InvalidTopicNameError
+from streamkeep_common.limits import KIB, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, MAX_TOPIC_PATTERN
+from streamkeep_common.topics import check_topic_name, is_internal
+
+MAX_DEFINITION_BYTES = 256 * KIB
+
+
+@dataclass(frozen=True, kw_only=True)
+class NewTopics:
+    """The table `[new_topics]` says how missing topics are created."""
+
+    partitions: Annotated[int, Meta(ge=1, le=MAX_PARTITIONS_PER_TOPIC)] | None = None
+    """By default what the connector asks for, usually 1."""
+    replication_factor: Annotated[int, Meta(ge=1, le=MAX_REPLICATION_FACTOR)] | None = None
+    """By default the cluster's."""
+    settings: dict[str, str | int] = field(default_factory=dict)
+    """Topic settings, added to those that the connector asks for."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Definition:
+    """These settings stand at the top of the file, before any table."""
+
+    name: str
+    """Up to 100 letters, digits, `.`, `_` and `-`. Offsets are found by it."""
+    connector: str
+    """An installed connector, or `module:Class`."""
+    topics: tuple[str, ...] = ()
+    """The topics that a sink reads."""
+    topic_pattern: Annotated[str, Meta(max_length=MAX_TOPIC_PATTERN)] = ""
+    """A sink also reads the topics whose whole name matches this regular expression."""
+    processes: Annotated[int, Meta(ge=1, le=256)] = 1
+    """The number of tasks. They share a source's parts or a sink's partitions."""
+    process: Literal["own", "shared"] = "own"
+    """Whether each task has its own process or runs in the worker's."""
+    dead_letters: str = ""
+    """The topic for rejected records. Without it, a rejected record stops the task."""
+    transform: str | dict[str, Any] | tuple[str | dict[str, Any], ...] = ()
+    """`module:function`, a built-in transform, or a list of these."""
+    poll_interval_s: Annotated[float, Meta(gt=0, le=31 * 86_400)] = 1
+    """How long a source waits to look for more after it has reached its end."""
+    transaction_timeout_s: Annotated[float, Meta(ge=1, le=86_400)] = 60
+    """How long a source's transaction may stay open."""
+    session_timeout_s: Annotated[float, Meta(ge=1, le=1_800)] = 10
+    """A sink task that is silent or blocks its event loop for this long loses its partitions."""
+    on_data_loss: Literal["refuse", "skip"] = "refuse"
+    """What a sink does if retention has deleted records that it has not written."""
+    new_topics: NewTopics = field(default_factory=NewTopics)
+    """How missing topics are created."""
+    config: dict[str, Any] = field(default_factory=dict, repr=False)
+    """The connector's own settings."""
+
+    def __post_init__(self) -> None:
+        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}", self.name):
+            raise ValueError("'name' is a letter or digit, then up to 99 letters, digits, '.', '_' or '-'")
+        if self.dead_letters and (self.dead_letters in self.topics or is_internal(self.dead_letters)):
+            raise ValueError("'dead_letters' can be neither one of 'topics' nor an internal topic")
+        try:
+            re.compile(self.topic_pattern)
+            for topic in (*self.topics, *filter(None, [self.dead_letters])):
+                check_topic_name(topic)
+        except re.error as error:
+            raise ValueError(f"setting 'topic_pattern': {error}") from None
+        except InvalidTopicNameError as error:
+            raise ValueError(error.message) from None
+
+    @property
+    def group(self) -> str:
+        """The consumer group of a sink."""
+        return f"connect.{self.name}"
+
+
+def parse_definition(values: Mapping[str, object]) -> Definition:
+    """Values pass through JSON, so that a connector gets the same from a file as from the control topic."""
+    encoded = msgspec.json.encode(values, enc_hook=str)
+    if len(encoded) > MAX_DEFINITION_BYTES:
+        raise Refused("a definition has at most 256 KiB")
+    return build(Definition, msgspec.json.decode(encoded))
+
+
+def read_definition(path: Path) -> Definition:
+    with path.open("rb") as file:
+        content = file.read(MAX_DEFINITION_BYTES + 1)
+    if len(content) > MAX_DEFINITION_BYTES:
+        raise Refused(f"{path} is larger than 256 KiB")
+    try:
+        return parse_definition(tomllib.loads(content.decode("utf-8-sig")))
+    except (Refused, tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        raise Refused(f"{path}: {error}") from None

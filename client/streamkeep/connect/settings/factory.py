@@ -1,0 +1,97 @@
+"""Makes connector instances from a definition."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+from streamkeep.connect.connector import BaseSink, Connector
+from streamkeep.connect.context import Context
+from streamkeep.connect.errors import Refused
+from streamkeep.connect.settings.definition import Definition
+from streamkeep.connect.settings.plugins import load_connector
+from streamkeep.connect.settings.policy import UNRESTRICTED, Policy
+from streamkeep.connect.settings.schema import build, check_names, settings_of
+from streamkeep.connect.settings.secrets import (
+    Secrets,
+    has_literal_password,
+    has_reference,
+    passwords_in,
+    strings_in,
+)
+from streamkeep.connect.settings.transforms import load_transforms
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
+
+
+class Factory:
+    """Making one loads the code, and checks all that can be checked without resolving references."""
+
+    def __init__(
+        self, definition: Definition, policy: Policy = UNRESTRICTED, secrets: Secrets | None = None
+    ) -> None:
+        self.definition = definition
+        self.secrets = secrets or Secrets(policy)
+        self.kind = load_connector(definition.connector, policy)
+        self.settings = settings_of(self.kind)
+        self.is_sink = issubclass(self.kind, BaseSink)
+        self.transforms = load_transforms(definition, policy)
+        self._check_config()
+        self._check_topics()
+
+    @property
+    def has_delete_hook(self) -> bool:
+        return self.kind.delete is not Connector.delete
+
+    def check_storable(self) -> None:
+        """Raises Refused if storing the definition would disclose a secret."""
+        for name, value in self.definition.config.items():
+            is_literal = any(text and not has_reference(text) for text in strings_in(value))
+            if has_literal_password(value) or (is_literal and self.settings[name].is_secret):
+                raise Refused(
+                    f"setting '{name}' holds a secret, which would be stored in a topic; "
+                    "write ${env:NAME} or ${file:PATH} in its place"
+                )
+
+    def create(self, context: Context) -> Any:
+        """References are resolved each time, so a retry picks up a rotated secret."""
+        given = self.definition.config
+        resolved = self.secrets.resolve(given)
+        for name, value in resolved.items():
+            for text in strings_in(value):
+                for secret in [text] if self.settings[name].is_secret else passwords_in(text):
+                    self.secrets.add(secret)
+        connector: Any = build(self.kind, resolved, from_text=(n for n in given if has_reference(given[n])))
+        object.__setattr__(connector, "context", context)  # The dataclass may be frozen.
+        return connector
+
+    @asynccontextmanager
+    async def opened(self, context: Context) -> AsyncIterator[Any]:
+        connector = self.create(context)
+        try:
+            await connector.open()
+            yield connector
+        finally:
+            try:
+                await connector.close()
+            except Exception as error:  # It must not replace the error that has ended the task.
+                _logger.warning("%s: closing failed: %r", context.name, error)
+
+    def _check_config(self) -> None:
+        config = self.definition.config
+        for name in sorted(config.keys() & settings_of(Definition).keys() - self.settings.keys()):
+            if name.removesuffix("s") not in self.settings:
+                raise Refused(f"setting '{name}' belongs at the top of the file, before [config]")
+        check_names(self.kind, config)
+        for name, value in config.items():
+            if not has_reference(value):
+                self.settings[name].convert(value)
+
+    def _check_topics(self) -> None:
+        has_topics = bool(self.definition.topics or self.definition.topic_pattern)
+        if self.is_sink and not has_topics:
+            raise Refused("a sink needs 'topics' or 'topic_pattern' at the top of the file")
+        if has_topics and not self.is_sink:
+            raise Refused("'topics' and 'topic_pattern' are for sinks, and this connector is a source")

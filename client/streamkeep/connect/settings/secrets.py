@@ -1,0 +1,144 @@
+"""Resolves ${env:NAME} and ${file:PATH}, and keeps their values out of errors, statuses and logs."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import traceback
+from collections.abc import Callable, Iterator
+from functools import cache
+from typing import Any
+from urllib.parse import quote, unquote
+from weakref import WeakSet
+
+from streamkeep.connect.errors import Refused, Unavailable
+from streamkeep.connect.settings.policy import Policy
+from streamkeep_common.limits import MIB
+
+HIDDEN = "[hidden]"
+
+_REFERENCE = re.compile(r"\$(\$?)\{(\w+):([^}]*)\}")
+_PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@|password\s*=\s*(?:'((?:\\.|[^'\\])+)'|([^\s&;]+))", re.I)
+_MIN_LENGTH = 4
+"""Hiding a shorter value, such as a count from the environment, would garble every message."""
+
+_in_use: WeakSet[Secrets] = WeakSet()
+
+
+class Secrets:
+    """The secret values of one connector."""
+
+    def __init__(self, policy: Policy) -> None:
+        self._policy = policy
+        self._longest_first: list[str] = []
+
+    def resolve(self, value: object) -> Any:
+        """Replace the references in all strings of a value. `$${env:A}` stands for the text `${env:A}`."""
+        return map_strings(value, lambda text: _REFERENCE.sub(self._look_up, text))
+
+    def add(self, secret: str) -> None:
+        """Libraries quote pieces of a value too: a line of a key, or the password of a connection string."""
+        pieces = [secret, *map(str.strip, secret.splitlines()), *passwords_in(secret)]
+        forms = {form for piece in pieces if len(piece) >= _MIN_LENGTH for form in _spellings(piece)}
+        self._longest_first = sorted(forms.union(self._longest_first), key=len, reverse=True)
+        _in_use.add(self)
+        _redact_logging()
+
+    def redact(self, text: str) -> str:
+        for secret in self._longest_first:
+            text = text.replace(secret, HIDDEN)
+        return text.encode(errors="backslashreplace").decode()
+
+    def _look_up(self, reference: re.Match[str]) -> str:
+        escape, kind, name = reference.groups()
+        if escape:
+            return reference[0][1:]
+        if kind not in ("env", "file"):
+            raise Refused(f"unknown reference ${{{kind}:...}}; use ${{env:NAME}} or ${{file:PATH}}")
+        value = self._variable(name) if kind == "env" else self._file(name)
+        self.add(value)
+        return value
+
+    def _variable(self, name: str) -> str:
+        self._policy.check_env(name)
+        if name not in os.environ:
+            raise Refused(f"the environment variable {name} is not set")
+        return os.environ[name]
+
+    def _file(self, name: str) -> str:
+        path = self._policy.checked_file(name)
+        if not path.is_file():
+            raise Unavailable(f"the secret file {name} does not exist or is not a regular file")
+        with path.open("rb") as file:
+            content = file.read(MIB + 1)
+        if len(content) > MIB:
+            raise Refused(f"the secret file {name} is larger than 1 MiB")
+        try:
+            return content.decode().rstrip("\r\n")
+        except UnicodeDecodeError:
+            raise Refused(f"the secret file {name} is not UTF-8") from None
+
+
+def has_reference(value: object) -> bool:
+    return any(not found[1] for text in strings_in(value) for found in _REFERENCE.finditer(text))
+
+
+def has_literal_password(value: object) -> bool:
+    """Whether a URL or connection string in it has its password written out."""
+    texts = (_REFERENCE.sub("\0", text) for text in strings_in(value))
+    return any("\0" not in password for text in texts for password in passwords_in(text))
+
+
+def passwords_in(text: str) -> list[str]:
+    return ["".join(groups) for groups in _PASSWORD.findall(text)]
+
+
+def map_strings(value: object, change: Callable[[str], str]) -> Any:
+    if isinstance(value, dict):
+        return {key: map_strings(each, change) for key, each in value.items()}
+    if isinstance(value, list | tuple):
+        return [map_strings(each, change) for each in value]
+    return change(value) if isinstance(value, str) else value
+
+
+def strings_in(value: object) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif isinstance(value, dict | list | tuple):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from strings_in(each)
+
+
+def _spellings(text: str) -> set[str]:
+    encoded = os.fsencode(text)
+    escaped = {repr(text)[1:-1], repr(encoded)[2:-1], json.dumps(text)[1:-1]}
+    return {text, unquote(text), quote(encoded, safe=""), *escaped}
+
+
+@cache
+def _redact_logging() -> None:
+    """A record factory covers every library's logger and any handler that is added later; a filter cannot."""
+    make_record = logging.getLogRecordFactory()
+
+    def make_redacted(*args: Any, **kwargs: Any) -> logging.LogRecord:
+        record = make_record(*args, **kwargs)
+        text = redacted = _text_of(record)
+        for each in list(_in_use):
+            redacted = each.redact(redacted)
+        if redacted != text:
+            record.msg, record.args, record.exc_info = redacted, (), None
+        return record
+
+    logging.setLogRecordFactory(make_redacted)
+
+
+def _text_of(record: logging.LogRecord) -> str:
+    try:
+        message = record.getMessage()
+    except (TypeError, ValueError, KeyError):  # A bad format must not raise in the code that logs.
+        message = f"{record.msg} {record.args}"
+    if record.exc_info:
+        return f"{message}\n{''.join(traceback.format_exception(*record.exc_info))}"
+    return message

@@ -1,0 +1,175 @@
+"""Transforms: functions from a record to a record, None or several. The built-in ones edit JSON objects."""
+
+from __future__ import annotations
+
+import inspect
+import math
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any, Literal, TypeAlias
+
+import msgspec
+from msgspec import Raw
+
+from streamkeep.connect.errors import Refused, Rejected
+from streamkeep.connect.records import Record
+from streamkeep.connect.settings.definition import Definition
+from streamkeep.connect.settings.plugins import load_object
+from streamkeep.connect.settings.policy import Policy
+from streamkeep.connect.settings.schema import build, suggestion
+
+Transform: TypeAlias = Callable[[Record], Record | Iterable[Record] | None]
+Row: TypeAlias = dict[str, Raw]
+"""Fields stay JSON text, so that untouched numbers keep all their digits."""
+
+_ROW = msgspec.json.Decoder(Row)
+_NULL = Raw(b"null")
+_MAX_DIGITS = 100
+
+
+class _RowTransform(ABC):
+    def __call__(self, record: Record) -> Record:
+        if record.value is not None:
+            try:
+                row = _ROW.decode(record.value)
+            except msgspec.DecodeError as error:
+                raise Rejected(f"the value is not a JSON object: {error}") from None
+            record.value = msgspec.json.encode(self.edit(row))
+        return record
+
+    @abstractmethod
+    def edit(self, row: Row) -> dict[str, Any]: ...
+
+
+@dataclass(frozen=True)
+class Rename(_RowTransform):
+    """Renames fields. A record in which two fields would get the same name is rejected."""
+
+    fields: dict[str, str]
+    """The new name for each old one."""
+
+    def edit(self, row: Row) -> Row:
+        renamed = {self.fields.get(name, name): value for name, value in row.items()}
+        if len(renamed) < len(row):
+            raise Rejected("renaming would give two fields the same name")
+        return renamed
+
+
+@dataclass(frozen=True)
+class Drop(_RowTransform):
+    """Removes fields."""
+
+    fields: frozenset[str]
+    """Their names."""
+
+    def edit(self, row: Row) -> Row:
+        return {name: value for name, value in row.items() if name not in self.fields}
+
+
+@dataclass(frozen=True)
+class Mask(_RowTransform):
+    """Replaces the values of fields. Null stays null."""
+
+    fields: frozenset[str]
+    """Their names."""
+    replacement: str | int = "****"
+    """What stands in their place."""
+
+    def edit(self, row: Row) -> dict[str, Any]:
+        return row | {name: self.replacement for name in self.fields if row.get(name, _NULL) != _NULL}
+
+
+@dataclass(frozen=True)
+class Cast(_RowTransform):
+    """Changes field types. Null stays null. A value that does not fit, as 1.5 for int, is rejected."""
+
+    fields: dict[str, Literal["int", "float", "string", "bool"]]
+    """The type for each name."""
+
+    def edit(self, row: Row) -> dict[str, Any]:
+        edited: dict[str, Any] = dict(row)
+        for name, kind in self.fields.items():
+            if row.get(name, _NULL) != _NULL:
+                try:
+                    edited[name] = _cast(bytes(row[name]).decode(), kind)
+                except (ValueError, ArithmeticError, KeyError):
+                    raise Rejected(f"field {name!r} cannot be cast to {kind}") from None
+        return edited
+
+
+@dataclass(frozen=True)
+class Route:
+    """Changes the topic of records."""
+
+    topic: str
+    """The new name. `\\1` stands for the pattern's first group."""
+    pattern: str = "(.*)"
+    """Only topics whose whole name matches this regular expression are changed."""
+
+    def __post_init__(self) -> None:
+        try:
+            re.sub(self.pattern, self.topic, "")
+        except (re.error, IndexError) as error:
+            raise ValueError(f"route: {error}") from None
+
+    def __call__(self, record: Record) -> Record:
+        if found := re.fullmatch(self.pattern, record.topic):
+            record.topic = found.expand(self.topic)
+        return record
+
+
+BUILT_IN: dict[str, type[Any]] = {"rename": Rename, "drop": Drop, "mask": Mask, "cast": Cast, "route": Route}
+
+
+def load_transforms(definition: Definition, policy: Policy) -> list[Transform]:
+    given = definition.transform
+    return [_load(each, policy) for each in ([given] if isinstance(given, str | dict) else given)]
+
+
+def apply_transforms(transforms: Sequence[Transform], record: Record) -> list[Record]:
+    """The record itself stays unchanged, as it may still become a dead letter."""
+    records = [record]
+    for transform in transforms:
+        records = [result for each in records for result in _as_records(transform(each.copy()))]
+    return records
+
+
+def _as_records(result: Record | Iterable[Record] | None) -> list[Record]:
+    if result is None:
+        return []
+    records = list(result) if isinstance(result, Iterable) else [result]
+    if not all(isinstance(each, Record) for each in records):
+        raise Refused(f"a transform returns a Record, several or None, not {type(result).__name__}")
+    return records
+
+
+def _load(given: str | dict[str, Any], policy: Policy) -> Transform:
+    settings = {"type": given} if isinstance(given, str) else dict(given)
+    name = str(settings.pop("type", ""))
+    if ":" not in name and name not in BUILT_IN:
+        raise Refused(f"unknown transform type {name!r}{suggestion(name, BUILT_IN)}")
+    found = BUILT_IN.get(name) or load_object(name, policy)
+    if isinstance(found, type):
+        found = build(found, settings)
+    elif settings:
+        raise Refused(f"transform {name} takes no settings, as it is not a dataclass")
+    if not callable(found) or inspect.iscoroutinefunction(found):
+        raise Refused(f"transform {name} has to be a function that is not async")
+    return found
+
+
+def _cast(source: str, kind: str) -> object:
+    text = msgspec.json.decode(source, type=str) if source.startswith('"') else source
+    if kind == "string":
+        return text
+    if kind == "bool":
+        return {"true": True, "1": True, "false": False, "0": False}[text.lower()]
+    number = Decimal(text)
+    if kind == "float" and math.isfinite(number):
+        return float(number)
+    if kind == "int" and number.adjusted() < _MAX_DIGITS and number == number.to_integral_value():
+        return int(number)
+    raise ValueError(kind)

@@ -1,0 +1,1 @@
+"""Runs one task of one connector. It knows nothing of workers."""

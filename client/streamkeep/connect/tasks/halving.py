@@ -1,0 +1,101 @@
+"""Finds the records that make a sink's call fail.
+
+The unit is an offset: if a transform has made several records of one, they pass or are rejected together.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+from streamkeep.connect.errors import Refused, Rejected
+from streamkeep.connect.records import Range, Record
+from streamkeep.connect.tasks.runtime import may_blame_record
+from streamkeep.connect.tasks.sink_consumer import offset_of
+
+TRIES = 3
+"""How often a call has to fail without naming a record before records are suspected."""
+
+
+class Halving:
+    """For one range. `reject` puts offsets aside. `recover` is called after each of the first unexplained
+    failures, and raises if the fault is not the records'."""
+
+    def __init__(
+        self,
+        call: Callable[[Range, Sequence[Record]], Awaitable[None]],
+        reject: Callable[[Mapping[int, Exception]], Awaitable[None]],
+        recover: Callable[[int], Awaitable[None]],
+    ) -> None:
+        self._call = call
+        self._reject = reject
+        self._recover = recover
+        self._failures = 0
+
+    async def in_pieces(self, span: Range, records: Sequence[Record]) -> list[Record]:
+        """The calls that succeed cover the range in order and without a gap. Returns the good records."""
+        while (error := await self._attempt(span, records)) is not None:
+            offsets = _offsets(records)
+            if blamed := _named(error, records) or (offsets if len(offsets) == 1 else []):
+                records = await self._without(records, blamed, error)
+                continue
+            middle = offsets[len(offsets) // 2]
+            cut = bisect_left(records, middle, key=offset_of)
+            first = await self.in_pieces(span._replace(end=middle), records[:cut])
+            return first + await self.in_pieces(span._replace(start=middle), records[cut:])
+        return list(records)
+
+    async def as_whole(self, span: Range, records: Sequence[Record]) -> list[Record]:
+        """For calls without side effects. The last call succeeds, and has all the good records."""
+        is_sifted = False
+        while (error := await self._attempt(span, records)) is not None:
+            if blamed := _named(error, records):
+                records = await self._without(records, blamed, error)
+            elif is_sifted:
+                records = await self._without(records, [await self._first_conflict(span, records)], error)
+            else:
+                records, is_sifted = await self.in_pieces(span, records), True
+        return list(records)
+
+    async def _first_conflict(self, span: Range, records: Sequence[Record]) -> int:
+        """Records may pass alone and fail together, as with two types in one column."""
+        passing, failing = 0, len(records)
+        while failing - passing > 1:
+            middle = (passing + failing) // 2
+            if await self._attempt(span, records[:middle]) is None:
+                passing = middle
+            else:
+                failing = middle
+        return offset_of(records[passing])
+
+    async def _attempt(self, span: Range, records: Sequence[Record]) -> Exception | None:
+        while True:
+            try:
+                await self._call(span, records)
+            except Exception as error:
+                if not records or not may_blame_record(error):
+                    raise
+                if isinstance(error, Rejected) or self._failures == TRIES:
+                    return error
+                self._failures += 1
+                await self._recover(self._failures)
+                if self._failures == TRIES:
+                    return error
+            else:
+                return None
+
+    async def _without(self, records: Sequence[Record], offsets: list[int], error: Exception) -> list[Record]:
+        rejected = dict.fromkeys(offsets, error)
+        await self._reject(rejected)
+        return [each for each in records if each.offset not in rejected]
+
+
+def _offsets(records: Sequence[Record]) -> list[int]:
+    return sorted(set(map(offset_of, records)))
+
+
+def _named(error: Exception, records: Sequence[Record]) -> list[int]:
+    indexes = error.indexes if isinstance(error, Rejected) else ()
+    if not all(index in range(len(records)) for index in indexes):
+        raise Refused(f"the sink rejected an index outside its {len(records)} records") from error
+    return _offsets([records[index] for index in indexes])

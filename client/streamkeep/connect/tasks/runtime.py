@@ -1,0 +1,131 @@
+"""What all of one task's code shares: its job, the client, and how it retries and stops."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass
+from typing import Any, TypeAlias
+from weakref import WeakSet
+
+from streamkeep.client import Client
+from streamkeep.connect.context import Context
+from streamkeep.connect.control.offsets import OffsetStore
+from streamkeep.connect.errors import Refused, Rejected, Unavailable
+from streamkeep.connect.settings.definition import Definition
+from streamkeep.connect.settings.factory import Factory
+from streamkeep.connect.settings.policy import UNRESTRICTED, Policy
+from streamkeep.connect.settings.secrets import Secrets
+from streamkeep.connect.tasks.progress import Progress
+from streamkeep_common.errors import InvalidSettingError, StreamkeepError, UnknownSettingError
+from streamkeep_common.seams.tasks import start_task
+
+Spawn: TypeAlias = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
+
+FINISH_S = 3.0
+"""How long a stop waits for a write that is under way."""
+STOP_S = 5.0
+"""How long a stop may take in all before it is forced."""
+
+_NO_RECORDS_FAULT = (Refused, Unavailable, OSError, MemoryError, StreamkeepError)
+_FINAL = (Refused, Rejected, InvalidSettingError, UnknownSettingError)
+
+_stopping: WeakSet[asyncio.Task[None]] = WeakSet()
+"""`Task.cancelling` cannot tell: before Python 3.13, a connector's failed TaskGroup can leave it raised."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Job:
+    """One task of one connector."""
+
+    id: str
+    definition: Definition
+    number: int = 0
+    version: int = 0
+    policy: Policy = UNRESTRICTED
+    once: bool = False
+    max_attempts: int | None = None
+
+
+class Runtime:
+    """`spawn` starts every asyncio task, so that a test can step them."""
+
+    def __init__(self, client: Client, job: Job, spawn: Spawn = start_task) -> None:
+        self.client = client
+        self.job = job
+        self.definition = job.definition
+        self._spawn = spawn
+        self.offsets = OffsetStore(client, job.id)
+        self.failure: BaseException | None = None
+        """The first error on which it has given up."""
+        self._secrets = Secrets(job.policy)
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = self._spawn(_without_exit(work))
+        task.add_done_callback(lambda _: work.close())  # It may be cancelled before it begins.
+        return task
+
+    def factory(self, definition: Definition | None = None) -> Factory:
+        return Factory(definition or self.definition, self.job.policy, self._secrets)
+
+    def context(self) -> Context:
+        job, redact = self.job, self._secrets.redact
+        return Context(name=job.definition.name, id=job.id, client=self.client, once=job.once, redact=redact)
+
+    async def retry(self, progress: Progress, attempt: Callable[[], Awaitable[None]]) -> None:
+        """Returns when an attempt has succeeded, or has failed for good. Stop it with `stop_tasks`."""
+        while True:
+            try:
+                return await attempt()
+            except (Exception, SystemExit, asyncio.CancelledError) as error:
+                # A library may turn a cancellation into another error, or let one of its own escape.
+                if asyncio.current_task() in _stopping:
+                    raise asyncio.CancelledError from None
+                if _contains(error, _FINAL) or progress.attempts + 1 == self.job.max_attempts:
+                    self.failure = self.failure or error
+                    return progress.refused(error)
+                wait_s = progress.failed(error)
+            await self.client.clock.sleep(wait_s)
+
+    async def finish(self, write: Coroutine[Any, Any, None]) -> None:
+        """Let a write outlast a cancellation by `FINISH_S`, so that an orderly stop repeats nothing."""
+        task = self.spawn(write)
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            try:
+                await asyncio.wait([task], timeout=FINISH_S)
+            finally:
+                await stop_tasks(task)
+            raise
+        task.result()
+
+
+def may_blame_record(error: BaseException) -> bool:
+    return not _contains(error, _NO_RECORDS_FAULT)
+
+
+async def stop_tasks(*tasks: asyncio.Task[None]) -> None:
+    """Cancel them until they have ended. What they raise on the way is of no further use."""
+    _stopping.update(tasks)
+    ended = asyncio.gather(*tasks, return_exceptions=True)
+    while not ended.done():
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait([ended], timeout=STOP_S)
+
+
+async def _without_exit(work: Awaitable[None]) -> None:
+    """SystemExit in an asyncio task would end the event loop, and with it all shared connectors."""
+    try:
+        await work
+    except SystemExit as error:
+        raise RuntimeError(f"the connector called sys.exit({error.code!r})") from error
+
+
+def _contains(error: BaseException, kinds: tuple[type[Exception], ...]) -> bool:
+    return (
+        error.subgroup(kinds) is not None
+        if isinstance(error, BaseExceptionGroup)
+        else isinstance(error, kinds)
+    )

@@ -1,0 +1,177 @@
+"""The loop of a sink task: find where partitions start, collect records, write ranges, commit."""
+
+from __future__ import annotations
+
+import re
+from contextlib import AsyncExitStack, aclosing
+from functools import partial
+
+from streamkeep.admin.admin import Admin
+from streamkeep.connect.connector import Batching, PlannedSink, TransactionalSink
+from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
+from streamkeep.connect.errors import Refused
+from streamkeep.connect.records import Range
+from streamkeep.connect.settings.factory import Factory
+from streamkeep.connect.tasks.dead_letters import DeadLetters
+from streamkeep.connect.tasks.layouts import store_layout, with_layout
+from streamkeep.connect.tasks.progress import Progress
+from streamkeep.connect.tasks.runtime import Runtime
+from streamkeep.connect.tasks.sink_consumer import Mark, PartitionBuffer, SinkConsumer, mark_of
+from streamkeep.connect.tasks.sink_writer import SinkWriter
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.producer.producer import Producer
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import OffsetOutOfRangeError
+from streamkeep_common.topics import is_internal
+
+_logger = get_logger(__name__)
+
+_POLL_S = 1.0
+
+
+class SinkRun:
+    """One attempt. After any error a new one starts from what is committed."""
+
+    def __init__(self, runtime: Runtime, factory: Factory, progress: Progress) -> None:
+        self._runtime = runtime
+        self._factory = factory
+        self._progress = progress
+        self._definition = definition = runtime.definition
+        self._now_s = runtime.client.clock.monotonic
+        self._consumer = SinkConsumer(
+            runtime.client,
+            group=definition.group,
+            client_id=f"{definition.name}-{runtime.job.number}",
+            session_timeout_ms=round(definition.session_timeout_s * 1_000),
+            max_processing_ms=None,
+        )
+        self._producer = Producer(runtime.client)
+        self._dead_letters = DeadLetters(definition, progress.context, self._producer)
+        self._writer = SinkWriter(factory, progress, self._dead_letters)
+        self._layout = ""
+        self._ends: dict[TopicPartition, int] = {}
+        """With `once`: how far it has still to write."""
+
+    async def run(self) -> None:
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(self._consumer.close)
+            stack.push_async_callback(self._producer.close, timeout_ms=CLOSE_TIMEOUT_MS)
+            stack.push_async_callback(self._writer.aclose)
+            await self._open()
+            limits = self._writer.sink.batching()
+            while self._ends or not self._runtime.job.once:
+                await self._poll(limits)
+                await self._start_gained()
+                await self._write_due(limits)
+                self._take_stock()
+
+    async def _open(self) -> None:
+        client = self._runtime.client
+        await self._writer.open()
+        await self._producer.start()
+        await self._dead_letters.create_topic()
+        if isinstance(self._writer.sink, PlannedSink):
+            self._layout = await store_layout(self._runtime, self._factory)
+        for topic in self._definition.topics:
+            if not await topic_exists(client, topic):
+                if self._runtime.job.once:
+                    raise Refused(f"there is no topic '{topic}'")
+                _logger.warning("%s: waiting for the topic '%s'", self._definition.name, topic)
+        if self._runtime.job.once:
+            listed = (each.name for each in await Admin(client).list_topics())
+            for topic in {*self._definition.topics, *filter(self._reads, listed)}:
+                self._ends |= await self._consumer.end_offsets(await self._consumer.partitions_for(topic))
+        await self._consumer.join(self._definition)
+        self._progress.opened()
+
+    def _reads(self, topic: str) -> bool:
+        """A pattern covers neither internal topics nor the sink's own dead letters."""
+        definition = self._definition
+        if is_internal(topic) or topic == definition.dead_letters:
+            return topic in definition.topics
+        return topic in definition.topics or re.fullmatch(definition.topic_pattern, topic) is not None
+
+    async def _poll(self, limits: Batching) -> None:
+        waiting = (each for each in self._consumer.held() if each.records and each.plan is None)
+        timeout_s = min([_POLL_S, *(each.since_s + limits.max_wait_s - self._now_s() for each in waiting)])
+        try:
+            await self._consumer.poll(max(0, timeout_s))
+        except OffsetOutOfRangeError as error:
+            await self._skip_deleted(error)
+
+    async def _skip_deleted(self, error: OffsetOutOfRangeError) -> None:
+        starts = await self._consumer.beginning_offsets(self._consumer.buffers)
+        passed = {each: start for each, start in starts.items() if self._consumer.position(each) < start}
+        if not passed:
+            raise Refused(f"{error.message}; reset the connector's offsets") from error
+        for each, start in passed.items():
+            loss = f"offsets {self._consumer.position(each)} to {start - 1} of {each} were deleted unread"
+            if self._definition.on_data_loss == "refuse":
+                raise Refused(f'{loss}; set on_data_loss = "skip" to go on without them') from error
+            _logger.warning("%s: %s", self._definition.name, loss)
+            await self._consumer.seek(each, start)
+
+    async def _start_gained(self) -> None:
+        consumer = self._consumer
+        gained = {key: each for key, each in consumer.gained.items() if self._reads(key.topic)}
+        consumer.gained.clear()
+        if not gained:
+            return
+        committed, earliest = await consumer.committed(gained), await consumer.beginning_offsets(gained)
+        for key, buffer in gained.items():
+            await self._find_start(buffer, committed[key], earliest[key])
+            consumer.check_held(buffer)
+            await consumer.seek(key, buffer.end)
+            consumer.buffers[key] = buffer
+            consumer.resume(key)
+
+    async def _find_start(
+        self, buffer: PartitionBuffer, committed: CommittedOffset | None, earliest: int
+    ) -> None:
+        mark = None if committed is None else mark_of(committed)
+        if isinstance(self._writer.sink, TransactionalSink):
+            buffer.start = await self._writer.sink.stored_offset(buffer.partition)
+            buffer.end = buffer.start or earliest
+            await self._consumer.commit_mark(
+                buffer, buffer.end, Mark(self._runtime.job.id)
+            )  # For `group lag`.
+        elif committed is None or (mark is not None and mark.id != self._runtime.job.id):
+            buffer.start = buffer.end = earliest
+        else:
+            buffer.start = buffer.end = committed.offset
+            if mark is not None and mark.until is not None and mark.until > buffer.start:
+                buffer.plan = mark
+
+    async def _write_due(self, limits: Batching) -> None:
+        buffers = sorted(self._consumer.held(), key=lambda each: -each.memory_bytes)
+        excess = sum(each.memory_bytes for each in buffers) - limits.buffer_bytes
+        for buffer in buffers:
+            forced = excess > 0 or (buffer.key in self._ends and buffer.end >= self._ends[buffer.key])
+            excess -= buffer.memory_bytes
+            while span := buffer.due(limits, self._now_s(), forced=forced):
+                self._progress.is_busy = True
+                await self._runtime.finish(self._write(buffer, span))
+
+    async def _write(self, buffer: PartitionBuffer, span: Range) -> None:
+        self._consumer.check_held(buffer)
+        plan = buffer.plan or Mark(self._runtime.job.id, span.end, self._layout)
+        commit_plan = partial(self._consumer.commit_mark, buffer, span.start, plan)
+        if plan.layout == self._layout:
+            await self._writer.write(span, buffer.take(span), commit_plan)
+        else:
+            factory = await with_layout(self._runtime, self._factory, plan.layout)
+            async with aclosing(SinkWriter(factory, self._progress, self._dead_letters)) as writer:
+                await writer.open()
+                await writer.write(span, buffer.take(span), commit_plan)
+        await self._consumer.commit_mark(buffer, span.end, Mark(plan.id))
+        buffer.start, buffer.plan = span.end, None
+        self._progress.succeeded()
+
+    def _take_stock(self) -> None:
+        held = self._consumer.held()
+        self._progress.offset = {str(each.key): each.start for each in held}
+        self._progress.lag = sum((self._consumer.lag(each.key) or 0) + len(each.records) for each in held)
+        for each in held:
+            if each.start >= self._ends.get(each.key, 0):
+                self._ends.pop(each.key, None)

@@ -1,0 +1,154 @@
+"""A sink task's membership in its group, and what it has read of each partition."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from bisect import bisect_left
+from contextlib import suppress
+from itertools import repeat
+from operator import attrgetter
+
+import msgspec
+
+from streamkeep.connect.connector import Batching
+from streamkeep.connect.errors import Unavailable
+from streamkeep.connect.records import Partition, Range, Record, size_of
+from streamkeep.connect.settings.definition import Definition
+from streamkeep.consumer.consumer import Consumer
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.topic_partition import TopicPartition
+
+_RECORD_OVERHEAD_BYTES = 250
+"""Roughly what Python needs for a record besides its key and value."""
+
+
+class Mark(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The metadata of a committed offset. With `until` it is a plan to write up to there."""
+
+    id: str
+    until: int | None = None
+    layout: str = ""
+
+
+class PartitionBuffer:
+    """The records from `start`, up to which all is written, to `end`, up to which all is read."""
+
+    def __init__(self, partition: Partition, tenure: object) -> None:
+        self.partition = partition
+        self.key = TopicPartition(partition.topic, partition.number)
+        self.tenure = tenure
+        """Stands for this one time that the task has the partition."""
+        self.start = self.end = self.bytes = 0
+        self.plan: Mark | None = None
+        """An earlier task's plan, which has to be carried out first."""
+        self.records: list[Record] = []
+        self.since_s = 0.0
+
+    @property
+    def memory_bytes(self) -> int:
+        return self.bytes + len(self.records) * _RECORD_OVERHEAD_BYTES
+
+    def add(self, batch: ConsumedBatch, now_s: float) -> None:
+        if not self.records:
+            self.since_s = now_s
+        headers = map(batch.headers.get, range(len(batch)), repeat(()))
+        topic, number, keys = repeat(batch.topic), repeat(batch.partition), batch.keys or repeat(None)
+        records = list(
+            map(Record, topic, batch.values, keys, batch.timestamps_ms, headers, number, batch.offsets)
+        )
+        self.records += records
+        self.bytes += size_of(records)
+
+    def due(self, limits: Batching, now_s: float, *, forced: bool) -> Range | None:
+        """What is to be written now. A range without records moves the offset past transaction markers."""
+        if self.plan is not None and self.plan.until is not None:
+            return Range(self.partition, self.start, self.plan.until) if self.end >= self.plan.until else None
+        is_full = len(self.records) >= limits.max_records or self.bytes >= limits.max_bytes
+        may_wait = self.records and not is_full and not forced and now_s < self.since_s + limits.max_wait_s
+        if self.end <= self.start or may_wait:
+            return None
+        return Range(self.partition, self.start, self._end_within(limits) if is_full else self.end)
+
+    def take(self, span: Range) -> list[Record]:
+        count = bisect_left(self.records, span.end, key=attrgetter("offset"))
+        taken, self.records = self.records[:count], self.records[count:]
+        self.bytes = self.bytes - size_of(taken) if self.records else 0
+        return taken
+
+    def _end_within(self, limits: Batching) -> int:
+        size = 0
+        for count, record in enumerate(self.records):
+            if count and (count >= limits.max_records or size >= limits.max_bytes):
+                return offset_of(record)
+            size += len(record.value or b"") + len(record.key or b"")
+        return self.end
+
+
+class SinkConsumer(Consumer[bytes, bytes]):
+    """A partition that it gains is paused, and stays in `gained` until the task has found its start."""
+
+    async def join(self, definition: Definition) -> None:
+        self.buffers: dict[TopicPartition, PartitionBuffer] = {}
+        self.gained: dict[TopicPartition, PartitionBuffer] = {}
+        self._polling: asyncio.Timeout | None = None
+        patterns = [re.compile(definition.topic_pattern)] if definition.topic_pattern else []
+        await self.subscribe([*definition.topics, *patterns], on_assigned=self._gain, on_revoked=self._lose)
+
+    async def poll(self, timeout_s: float) -> None:
+        """Move what has arrived into the buffers."""
+        batches = []
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s) as self._polling:
+                    batches = await self.next_batches()
+        finally:
+            self._polling = None
+        for batch in batches:
+            self.buffers[batch.topic_partition].add(batch, self._client.clock.monotonic())
+        for buffer in self.held():
+            buffer.end = self.position(buffer.key)
+
+    def held(self) -> list[PartitionBuffer]:
+        return [each for each in self.buffers.values() if self._holds(each)]
+
+    def check_held(self, buffer: PartitionBuffer) -> None:
+        """The consumer rejoins in the background. If it has regained a partition that another task had in
+        between, the group would accept a commit of what was read before."""
+        if not self._holds(buffer):
+            raise Unavailable(f"the task has lost {buffer.key}, as it was silent for 'session_timeout_s'")
+
+    async def commit_mark(self, buffer: PartitionBuffer, offset: int, mark: Mark) -> None:
+        self.check_held(buffer)
+        await self.commit({buffer.key: CommittedOffset(offset, msgspec.json.encode(mark).decode())})
+
+    def _holds(self, buffer: PartitionBuffer) -> bool:
+        return self._running().readers.get(buffer.key) is buffer.tenure
+
+    def _gain(self, partitions: list[TopicPartition]) -> None:
+        self._lose(partitions)
+        self.pause(*partitions)
+        for each in partitions:
+            reader = self._reader(each)
+            self.gained[each] = PartitionBuffer(Partition(*each, reader.topic_id.hex()), reader)
+        if self._polling is not None and not self._polling.expired():
+            self._polling.reschedule(0)
+
+    def _lose(self, partitions: list[TopicPartition]) -> None:
+        for each in partitions:
+            self.buffers.pop(each, None)
+            self.gained.pop(each, None)
+
+
+def mark_of(committed: CommittedOffset) -> Mark | None:
+    """None if the offset was not committed by a sink, as after `streamctl group reset`."""
+    try:
+        return msgspec.json.decode(committed.metadata, type=Mark)
+    except msgspec.DecodeError:
+        return None
+
+
+def offset_of(record: Record) -> int:
+    assert record.offset is not None, "a sink's records have offsets"
+    return record.offset

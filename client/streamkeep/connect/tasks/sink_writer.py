@@ -1,0 +1,94 @@
+"""Writes one range to a sink, in the way that its kind needs."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from typing import Any
+
+from streamkeep.connect.connector import PlannedSink, TransactionalSink
+from streamkeep.connect.errors import Rejected, Unavailable
+from streamkeep.connect.records import Range, Record, size_of
+from streamkeep.connect.settings.factory import Factory
+from streamkeep.connect.tasks.dead_letters import Bad, DeadLetters, transform_all
+from streamkeep.connect.tasks.halving import TRIES, Halving
+from streamkeep.connect.tasks.progress import Progress, error_text
+from streamkeep.connect.tasks.sink_consumer import offset_of
+
+_RETRY_WAIT_S = 0.1
+
+
+class SinkWriter:
+    """It owns the open instance of the sink."""
+
+    sink: Any
+
+    def __init__(self, factory: Factory, progress: Progress, dead_letters: DeadLetters) -> None:
+        self._factory = factory
+        self._progress = progress
+        self._dead_letters = dead_letters
+        self._opened = AsyncExitStack()
+        self._encoded: object = None
+
+    async def open(self) -> None:
+        self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
+
+    async def aclose(self) -> None:
+        await self._opened.aclose()
+
+    async def write(
+        self, span: Range, originals: Sequence[Record], commit_plan: Callable[[], Awaitable[None]]
+    ) -> None:
+        records, bad = transform_all(self._factory.transforms, originals)
+        await self._put_aside(bad)
+        halving = Halving(self._call, partial(self._reject, originals), self._recover)
+        if not isinstance(self.sink, PlannedSink):
+            records = await halving.in_pieces(span, records)
+        elif records := await halving.as_whole(span, records):
+            # Encoding comes first, so that settings that cannot work are never pinned by a plan.
+            encoded, self._encoded = self._encoded, None
+            await commit_plan()
+            await self.sink.store(span, encoded)
+        self._progress.records += len(records)
+        self._progress.bytes += size_of(records)
+
+    async def _call(self, span: Range, records: Sequence[Record]) -> None:
+        if isinstance(self.sink, TransactionalSink):
+            await self.sink.write_range(span, records)
+        elif records and isinstance(self.sink, PlannedSink):
+            self._encoded = await self.sink.encode(span, records)
+        elif records:
+            await self.sink.write(records)
+
+    async def _recover(self, failures: int) -> None:
+        """Rule out a broken connection or missing rights, which would make dead letters of all records."""
+        context = self._progress.context
+        await self.aclose()
+        if failures == TRIES:
+            await self._factory.create(context).check()
+        else:
+            await context.client.clock.sleep(_RETRY_WAIT_S * failures)
+        await self.open()
+
+    async def _reject(self, originals: Sequence[Record], errors: Mapping[int, Exception]) -> None:
+        bad = [Bad(originals[bisect_left(originals, at, key=offset_of)], why) for at, why in errors.items()]
+        record, error = bad[0]
+        if not self._factory.definition.dead_letters and not isinstance(error, Rejected):
+            # The sink has not said that the record is bad, so a later attempt may succeed.
+            where = f"offset {record.offset} of {record.topic}/{record.partition}"
+            raise Unavailable(f"{where} cannot be written: {error_text(error)}") from error
+        await self._put_aside(bad)
+
+    async def _put_aside(self, bad: Sequence[Bad]) -> None:
+        """They are durable before any offset moves past them."""
+        deliveries = [
+            await self._dead_letters.send(
+                each, part=str(each.record.partition), offset=str(each.record.offset)
+            )
+            for each in bad
+        ]
+        for delivery in deliveries:
+            await delivery
+        self._progress.rejected += len(bad)

@@ -1,0 +1,165 @@
+"""Runs connectors in tests. A definition is a dict with the content of a connector's TOML file."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import types
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from dataclasses import replace
+from typing import Any
+
+from streamkeep.client import Client
+from streamkeep.connect.control.log import open_control
+from streamkeep.connect.control.operations import change
+from streamkeep.connect.control.state import Status
+from streamkeep.connect.settings.definition import parse_definition
+from streamkeep.connect.tasks.runtime import Job, Runtime, Spawn, stop_tasks
+from streamkeep.connect.tasks.task import Task
+from streamkeep.connect.workers.standalone import check_runtime, clean_up, register_standalone
+from streamkeep_common.seams.tasks import start_task
+
+__all__ = ["Run", "Status", "check", "delete", "kill_at_every_await", "run_once", "running"]
+
+
+class Run:
+    """A connector that runs in the background."""
+
+    def __init__(self, client: Client, task: Task) -> None:
+        self._clock = client.clock
+        self._task = task
+
+    @property
+    def statuses(self) -> list[Status]:
+        """One for a sink, and one for each part of a source."""
+        return self._task.statuses()
+
+    async def wait_for(self, state: str, *, timeout_s: float = 30) -> Status:
+        """The first status in this state. Raises AssertionError if there is none in time."""
+        deadline_s = self._clock.monotonic() + timeout_s
+        while not (found := [each for each in self.statuses if each.state == state]):
+            if self._clock.monotonic() > deadline_s or all(each.state == "refused" for each in self.statuses):
+                raise AssertionError(f"the connector is not {state}: {self.statuses}")
+            await self._clock.sleep(0.01)
+        return found[0]
+
+
+async def run_once(bootstrap: str, definition: Mapping[str, object]) -> list[Status]:
+    """Run to the end of what there is. The first failure is raised, not retried."""
+    async with Client(bootstrap) as client:
+        task = await _task(client, definition, once=True)
+        await task.run_or_raise()
+        return task.statuses()
+
+
+@asynccontextmanager
+async def running(bootstrap: str, definition: Mapping[str, object]) -> AsyncIterator[Run]:
+    """Run, with retries, until the block ends."""
+    async with Client(bootstrap) as client:
+        task = await _task(client, definition, once=False)
+        background = start_task(task.run())
+        try:
+            yield Run(client, task)
+        finally:
+            await stop_tasks(background)
+
+
+async def check(bootstrap: str, definition: Mapping[str, object]) -> None:
+    """Check the settings and call the connector's `check`."""
+    async with Client(bootstrap) as client, open_control(client) as log:
+        runtime = check_runtime(log, parse_definition(definition))
+        await runtime.factory().create(runtime.context()).check()
+
+
+async def delete(bootstrap: str, definition: Mapping[str, object]) -> None:
+    """Call the connector's `delete` and remove its offsets, if it has ever run."""
+    parsed = parse_definition(definition)
+    async with Client(bootstrap) as client, open_control(client) as log:
+        if entry := log.state.entry(parsed.name):
+            await clean_up(log, await change(log, entry, "deleting"), parsed)
+
+
+async def kill_at_every_await(
+    bootstrap: str, scenario: Callable[[], AbstractAsyncContextManager[Mapping[str, object]]]
+) -> int:
+    """In round n, kill the task when its n-th wait ends, then run the connector to its end. Stops with the
+    first round that is not killed, and returns the number of kills.
+
+    `scenario` prepares fresh input, yields a definition with a fresh name, and then asserts the outcome.
+    A killed task loses its connection first, so it can neither commit, abort nor leave its group. It is then
+    cancelled to free its resources: unlike after SIGKILL, the connector's `finally` blocks run.
+    """
+    for kills in itertools.count():
+        try:
+            async with scenario() as definition:
+                if not await _Killer(kills).run(bootstrap, definition):
+                    break
+                await run_once(bootstrap, definition)
+        except Exception as error:
+            error.add_note(f"in the round with a kill at await {kills + 1}")
+            raise
+    return kills
+
+
+async def _task(
+    client: Client, values: Mapping[str, object], *, once: bool, spawn: Spawn = start_task
+) -> Task:
+    definition = replace(parse_definition(values), processes=1)
+    async with open_control(client) as log:
+        entry = await register_standalone(log, definition, "test")
+    job = Job(id=entry.id, definition=definition, once=once, max_attempts=1 if once else None)
+    return Task(Runtime(client, job, spawn))
+
+
+class _Killer:
+    """Steps a task's coroutines, and freezes them all after a number of waits."""
+
+    def __init__(self, waits: int) -> None:
+        self._waits_left = waits
+        self._tasks: list[asyncio.Task[None]] = []
+        self._halted = asyncio.Event()
+        self._is_unwinding = False
+
+    async def run(self, bootstrap: str, definition: Mapping[str, object]) -> bool:
+        """Whether the task was killed."""
+        try:
+            async with Client(bootstrap) as client:
+                task = await _task(client, definition, once=True, spawn=self._spawn)
+                main = self._spawn(task.run_or_raise())
+                main.add_done_callback(lambda _: self._halted.set())
+                await self._halted.wait()
+                if main.done():
+                    main.result()
+                return not main.done()
+        finally:
+            self._is_unwinding = True
+            await stop_tasks(*self._tasks)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        async def stepped() -> None:
+            await self._step(work)
+
+        task = start_task(stepped())
+        task.add_done_callback(lambda _: work.close())
+        self._tasks.append(task)
+        return task
+
+    @types.coroutine
+    def _step(self, work: Coroutine[Any, Any, None]) -> Generator[Any, None, None]:
+        error: BaseException | None = None
+        while True:
+            try:
+                awaited = work.send(None) if error is None else work.throw(error)
+            except StopIteration:
+                return
+            try:
+                error = yield awaited
+            except (Exception, asyncio.CancelledError) as thrown:
+                error = thrown
+            self._waits_left -= 1
+            while self._waits_left < 0 and not self._is_unwinding:
+                self._halted.set()
+                error = asyncio.CancelledError()
+                with suppress(asyncio.CancelledError):
+                    yield from asyncio.get_running_loop().create_future()

@@ -1,0 +1,1 @@
+"""Decides where tasks run, and starts and stops them."""

@@ -1,0 +1,58 @@
+"""The leader's decisions: which worker runs which task.
+
+It compares the control state with what should be, and remembers nothing. So a new leader goes on where the
+last one stopped, and whatever a deposed leader still writes is corrected in the next round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from streamkeep.connect.control.state import CLEANUP, Assignment, Changes, ControlState, TaskId
+
+
+def plan(state: ControlState, workers: Collection[str], epoch: int) -> Changes:
+    """A task moves in two steps: it is revoked, and assigned anew once its worker has let go or is gone."""
+    held = {
+        task: each
+        for task, each in state.assignments.items()
+        if each.worker in workers and not (each.revoked and state.is_released(task))
+    }
+    owners = {task: each.worker for task, each in held.items() if not each.revoked}
+    targets = spread(_wanted(state, held), workers, owners)
+    changes: Changes = {}
+    for task in sorted({*state.assignments, *targets}):
+        if task not in held:
+            changes[task.key("task")] = Assignment(targets[task], epoch) if task in targets else None
+        elif task in owners and owners[task] != targets.get(task):
+            changes[task.key("task")] = Assignment(owners[task], epoch, revoked=True)
+    known = {task for entry in state.entries() for task in entry.tasks}.union(state.assignments)
+    return changes | {task.key("status"): None for task in state.reports if task not in known}
+
+
+def spread(
+    tasks: Sequence[TaskId], workers: Collection[str], owners: Mapping[TaskId, str]
+) -> dict[TaskId, str]:
+    """Loads differ by at most one, and as few tasks as possible leave their owners."""
+    loads: dict[str, list[TaskId]] = {worker: [] for worker in sorted(workers)}
+    free: list[TaskId] = []
+    for task in tasks:
+        loads.get(owners.get(task, ""), free).append(task)
+    share, extra = divmod(len(tasks), len(loads))
+    for rank, load in enumerate(sorted(loads.values(), key=len, reverse=True)):
+        while len(load) > share + (rank < extra):
+            free.append(load.pop())
+    for task in free:
+        min(loads.values(), key=len).append(task)
+    return {task: worker for worker, load in loads.items() for task in load}
+
+
+def _wanted(state: ControlState, held: Collection[TaskId]) -> list[TaskId]:
+    """A connector's cleanup waits until its other tasks have ended."""
+    active = {task.connector_id for task in held if task.number != CLEANUP}
+    return [
+        task
+        for entry in state.entries()
+        if not entry.runner and entry.wanted != "stopped" and not (entry.needs_cleanup and entry.id in active)
+        for task in entry.tasks
+    ]

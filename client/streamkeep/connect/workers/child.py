@@ -1,0 +1,86 @@
+"""The main program of a task's own process; see `process.py`. Its argument only names the connector in `ps`.
+
+A thread talks to the worker, so that a connector that blocks the event loop is still reported and ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import select
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import BinaryIO
+
+import msgspec
+
+from streamkeep.connect.tasks.runtime import STOP_S, Runtime, stop_tasks
+from streamkeep.connect.tasks.task import Task
+from streamkeep.connect.workers.process import PING, STOP, Launch, Reply
+from streamkeep_common.seams.tasks import start_task
+
+LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
+_ORPHAN_STOP_S = 1.0
+
+
+class Child:
+    def __init__(self, commands: BinaryIO, replies: BinaryIO, launch: Launch) -> None:
+        self._commands = commands
+        self._replies = replies
+        self._launch = launch
+
+    async def run(self) -> None:
+        loop, stopping = asyncio.get_running_loop(), asyncio.Event()
+        loop.add_signal_handler(signal.SIGTERM, stopping.set)
+        async with self._launch.connection.client() as client:
+            task = Task(Runtime(client, self._launch.job))
+            running = start_task(task.run())
+
+            def reply() -> Reply:
+                is_done = running.done() and not stopping.is_set()
+                return Reply(task.statuses(), is_done)
+
+            arguments = reply, lambda: loop.call_soon_threadsafe(stopping.set)
+            threading.Thread(target=self._serve, args=arguments, daemon=True).start()
+            await stopping.wait()
+            await stop_tasks(running)
+
+    def _serve(self, reply: Callable[[], Reply], stop: Callable[[], object]) -> None:
+        command = PING
+        with suppress(BrokenPipeError):  # The worker has died.
+            while command == PING:
+                self._replies.write(msgspec.json.encode(reply()) + b"\n")
+                self._replies.flush()
+                is_ready = select.select([self._commands], [], [], self._launch.lease_s)[0]
+                command = self._commands.readline() if is_ready else b""
+        stop()
+        time.sleep(STOP_S if command == STOP else _ORPHAN_STOP_S)
+        _kill_own_group()
+
+
+def _kill_own_group() -> None:
+    """This includes any process that the connector has left behind."""
+    os.killpg(os.getpid(), signal.SIGKILL)
+
+
+def main() -> None:
+    with open(os.dup(0), "rb", buffering=0) as commands, open(os.dup(1), "wb") as replies:
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+        os.dup2(2, 1)  # What a connector prints must not end up among the replies.
+        line = commands.readline()
+        if not line.endswith(b"\n"):
+            return
+        launch = msgspec.json.decode(line, type=Launch)
+        sys.path[:], sys.stdout = launch.import_path, sys.stderr
+        logging.basicConfig(level=launch.log_level, format=LOG_FORMAT)
+        asyncio.run(Child(commands, replies, launch).run())
+        _kill_own_group()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,120 @@
+"""A task in a child process, as its worker sees it.
+
+They exchange lines over the child's stdin and stdout. The worker sends a `Launch` as JSON and then pings; the
+child answers each with a `Reply`. Each side ends the child if the other falls silent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import signal
+import sys
+from asyncio.subprocess import PIPE, Process
+from contextlib import suppress
+
+import msgspec
+
+from streamkeep.connect.control.state import Status
+from streamkeep.connect.errors import Unavailable
+from streamkeep.connect.tasks.progress import Progress
+from streamkeep.connect.tasks.runtime import STOP_S, Job, Runtime
+from streamkeep.connect.workers.connection import Connection
+from streamkeep_common.limits import MIB
+
+PING, STOP = b"\n", b"stop\n"
+_PING_INTERVAL_S = 0.25
+_START_S = 60.0
+_SILENT_LEASES = 3
+"""The worker is the more patient side, since a library may hold the child's interpreter lock for seconds."""
+
+
+class Launch(msgspec.Struct, frozen=True):
+    job: Job
+    connection: Connection
+    lease_s: float
+    """Without a ping for this long, the task may have moved to another worker."""
+    import_path: list[str]
+    log_level: int
+
+
+class Reply(msgspec.Struct, frozen=True):
+    statuses: list[Status]
+    is_done: bool
+
+
+class TaskProcess:
+    """It has the interface of `Task`. A child that dies or hangs is replaced, with growing waits."""
+
+    def __init__(self, runtime: Runtime, connection: Connection, lease_s: float) -> None:
+        self.pid: int | None = None
+        self._runtime = runtime
+        self._launch = Launch(runtime.job, connection, lease_s, sys.path, logging.getLogger().level)
+        self._progress = Progress(runtime.context())
+        self._statuses: list[Status] = []
+
+    async def run(self) -> None:
+        await self._runtime.retry(self._progress, self._attempt)
+
+    def statuses(self) -> list[Status]:
+        return self._statuses or [self._progress.status()]
+
+    async def _attempt(self) -> None:
+        # Its own process group keeps the terminal's Ctrl-C away, and includes whatever the connector starts.
+        command = (sys.executable, "-P", "-m", f"{__package__}.child", self._runtime.definition.name)
+        child = await asyncio.create_subprocess_exec(
+            *command, stdin=PIPE, stdout=PIPE, process_group=0, limit=8 * MIB
+        )
+        self.pid = child.pid
+        try:
+            if await self._watch(child):
+                return
+        except TimeoutError:
+            self._statuses = []
+            _kill_group(child)
+            raise Unavailable(f"process {child.pid} did not answer, and was killed") from None
+        finally:
+            await _end(child)
+            self.pid = None
+        self._statuses = []
+        raise Unavailable(f"process {child.pid} ended with status {child.returncode}")
+
+    async def _watch(self, child: Process) -> bool:
+        """True when the task is done, and False if the child has died."""
+        assert child.stdin is not None and child.stdout is not None
+        message, patience_s = msgspec.json.encode(self._launch) + b"\n", _START_S
+        self._progress.opened()
+        while not child.stdin.is_closing():
+            child.stdin.write(message)
+            async with asyncio.timeout(patience_s):
+                line = await child.stdout.readline()
+            if not line.endswith(b"\n"):
+                break
+            reply = msgspec.json.decode(line, type=Reply)
+            self._statuses = reply.statuses
+            if reply.is_done:
+                return True
+            if any(each.records for each in reply.statuses):
+                self._progress.succeeded()
+            await self._runtime.client.clock.sleep(_PING_INTERVAL_S)
+            message, patience_s = PING, _SILENT_LEASES * self._launch.lease_s
+        return False
+
+
+async def _end(child: Process) -> None:
+    assert child.stdin is not None
+    try:
+        if not child.stdin.is_closing():
+            child.stdin.write(STOP)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(child.wait(), STOP_S)
+    finally:
+        _kill_group(child)
+        child.stdin.close()
+        await child.wait()
+
+
+def _kill_group(child: Process) -> None:
+    with suppress(ProcessLookupError):
+        os.killpg(child.pid, signal.SIGKILL)

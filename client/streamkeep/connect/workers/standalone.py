@@ -1,0 +1,144 @@
+"""Runs, checks and cleans up one connector without workers.
+
+Code and settings come from the caller. From the control topic it takes only the id and the wanted state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+
+from msgspec import structs
+
+from streamkeep.connect.control.log import ControlLog
+from streamkeep.connect.control.operations import live_workers, mark_cleaned, new_id, register
+from streamkeep.connect.control.state import CLEANUP, Entry, Status
+from streamkeep.connect.control.topics import STANDALONE_GROUP
+from streamkeep.connect.errors import Refused
+from streamkeep.connect.settings.definition import Definition
+from streamkeep.connect.settings.factory import Factory
+from streamkeep.connect.tasks.runtime import Job, Runtime
+from streamkeep.connect.tasks.task import Task, delete_offsets
+from streamkeep.connect.workers.connection import Connection
+from streamkeep.connect.workers.host import ROUND_S, Host, outlasting_outages
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.seams.tasks import start_task
+
+ONCE_ATTEMPTS = 5
+_SESSION_TIMEOUT_S = 10.0
+_LAST_REPORT_S = 1.0
+
+
+class Standalone:
+    def __init__(
+        self, log: ControlLog, connection: Connection, definition: Definition, *, once: bool = False
+    ) -> None:
+        is_single = once or definition.processes == 1
+        self._definition = replace(definition, processes=1, process="shared") if is_single else definition
+        self._log = log
+        self._host = Host(log, connection, _SESSION_TIMEOUT_S)
+        self._once = once
+
+    def statuses(self) -> list[Status]:
+        return [status for each in self._host.tasks.values() for status in each.task.statuses()]
+
+    async def run(self) -> None:
+        """Returns when it is done, refused, stopped or deleted. Raises Refused if it is taken over."""
+        await register_standalone(self._log, self._definition, self._host.name)
+        async with self._host.member_of(STANDALONE_GROUP) as check_membership:
+            try:
+                while True:
+                    check_membership()
+                    async with outlasting_outages():
+                        if not await self._round():
+                            return
+                    await self._log.client.clock.sleep(ROUND_S)
+            finally:
+                await self._host.stop_all()
+                await start_task(self._report_end())
+
+    async def _round(self) -> bool:
+        await self._log.catch_up()
+        entry = self._log.state.entry(self._definition.name)
+        if entry is None or entry.wanted not in ("running", "paused"):
+            return False
+        if entry.runner != self._host.name:
+            raise Refused(f"'{self._definition.name}' was taken over by {entry.runner or 'the workers'}")
+        tasks = entry.tasks if entry.wanted == "running" else []
+        self._host.run_only({task: self._job(entry, task.number) for task in tasks})
+        if tasks and self._has_ended():
+            return False
+        await self._host.publish({task: self._host.report(task) for task in entry.tasks})
+        return True
+
+    def _has_ended(self) -> bool:
+        if self._once:
+            return all(each.is_done for each in self._host.tasks.values())
+        return any(each.state == "refused" for each in self.statuses())
+
+    def _job(self, entry: Entry, number: int) -> Job:
+        return Job(
+            id=entry.id,
+            definition=self._definition,
+            number=number,
+            version=entry.version,
+            once=self._once,
+            max_attempts=ONCE_ATTEMPTS if self._once else None,
+        )
+
+    async def _report_end(self) -> None:
+        """If this fails, `status` shows the tasks as unassigned."""
+        changes: dict[str, object] = {}
+        for task in self._host.tasks:
+            report = self._host.report(task)
+            statuses = [self._ended(each) for each in report.statuses]
+            changes[task.key("status")] = structs.replace(report, released=True, statuses=statuses)
+        with suppress(TimeoutError, StreamkeepError):
+            async with asyncio.timeout(_LAST_REPORT_S):
+                await self._log.write(changes)
+
+    def _ended(self, status: Status) -> Status:
+        if status.state == "refused":
+            return status
+        return structs.replace(
+            status, state="stopped", since_ms=self._log.client.clock.now_ms(), next_try_ms=0
+        )
+
+
+async def register_standalone(log: ControlLog, definition: Definition, runner: str) -> Entry:
+    """`[config]` is not stored, so it may hold secrets as they are."""
+    stored = replace(definition, config={}, transform=())
+    return await register(log, stored, runner=runner, has_delete_hook=Factory(definition).has_delete_hook)
+
+
+def check_runtime(log: ControlLog, definition: Definition) -> Runtime:
+    """With the id of the connector of that name, if there is one, so that it recognises its own state."""
+    entry = log.state.entry(definition.name)
+    return Runtime(log.client, Job(id=entry.id if entry else new_id(log), definition=definition))
+
+
+async def clean_up(log: ControlLog, entry: Entry, definition: Definition | None) -> None:
+    """Complete a deletion or reset here, once the tasks have ended. Without a definition, the connector's
+    `delete` is not called."""
+    while await _has_live_tasks(log, entry):
+        await log.client.clock.sleep(ROUND_S)
+    job = Job(id=entry.id, definition=definition or entry.definition, number=CLEANUP, max_attempts=3)
+    runtime = Runtime(log.client, job)
+    if definition is None:
+        await delete_offsets(runtime)
+    else:
+        task = Task(runtime)
+        await task.run()
+        if runtime.failure is not None:
+            raise Refused(task.statuses()[0].error)
+    await mark_cleaned(log, entry.id)
+
+
+async def _has_live_tasks(log: ControlLog, entry: Entry) -> bool:
+    await log.catch_up()
+    assigned = log.state.assignments.items()
+    workers = {
+        each.worker for task, each in assigned if task.connector_id == entry.id and task.number != CLEANUP
+    }
+    return bool({entry.runner, *workers} & await live_workers(log))
