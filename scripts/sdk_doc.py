@@ -56,6 +56,7 @@ PARTS: dict[str, list[str]] = {
     ],
     "Administration": ["Admin"],
     "One client for several": ["Client"],
+    "TLS and credentials": ["Tls", "Password", "Token"],
 }
 
 ABOUT_ERRORS = """\

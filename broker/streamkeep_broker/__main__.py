@@ -13,6 +13,7 @@ from streamkeep_common.allocator import keep_freed_memory
 from streamkeep_common.limits import MIB
 from streamkeep_common.record_network import RecordNetwork, RecordPort
 from streamkeep_common.seams import Network
+from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.server.main import main
 from streamkeep_common.server.memory_limit import memory_limit_bytes
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings
@@ -30,9 +31,10 @@ def _broker(settings: BrokerSettings, *, network: Network, **seams: Any) -> Brok
         each.listen: RecordPort(each.record_port, each.advertised_record_port)
         for each in settings.all_listeners
     }
+    tls = None if settings.peer_tls is None else TlsContexts(settings.peer_tls)
     return Broker(
         settings,
-        network=RecordNetwork(network, record_ports=ports),
+        network=RecordNetwork(network, record_ports=ports, tls=tls),
         heavy_work=HeavyProcess(settings.compaction_rate_bytes),
         **seams,
     )

@@ -36,6 +36,7 @@ if typing.TYPE_CHECKING:
     from streamkeep.producer.producer import Producer
     from streamkeep.producer.record import ProducerRecord
     from streamkeep.producer.transaction import Transaction
+    from streamkeep.security import Password, Tls, Token
     from streamkeep.topic_partition import TopicPartition
 
 _MODULES = {
@@ -49,6 +50,7 @@ _MODULES = {
     "ConsumerMetrics": "streamkeep.consumer.metrics",
     "Deliveries": "streamkeep.producer.delivery",
     "Delivery": "streamkeep.producer.delivery",
+    "Password": "streamkeep.security",
     "Producer": "streamkeep.producer.producer",
     "ProducerInterceptor": "streamkeep.producer.interceptors",
     "ProducerMetrics": "streamkeep.producer.metrics",
@@ -56,6 +58,8 @@ _MODULES = {
     "Record": "streamkeep.consumer.records",
     "RecordMetadata": "streamkeep.producer.delivery",
     "StreamkeepError": "streamkeep.errors",
+    "Tls": "streamkeep.security",
+    "Token": "streamkeep.security",
     "TopicPartition": "streamkeep.topic_partition",
     "Transaction": "streamkeep.producer.transaction",
     "errors": "streamkeep.errors",
@@ -72,6 +76,7 @@ __all__ = [
     "ConsumerMetrics",
     "Deliveries",
     "Delivery",
+    "Password",
     "Producer",
     "ProducerInterceptor",
     "ProducerMetrics",
@@ -79,6 +84,8 @@ __all__ = [
     "Record",
     "RecordMetadata",
     "StreamkeepError",
+    "Tls",
+    "Token",
     "TopicPartition",
     "Transaction",
     "errors",

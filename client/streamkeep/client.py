@@ -6,13 +6,14 @@ import asyncio
 import random
 from collections.abc import Sequence
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from google.protobuf.message import Message
 
 from streamkeep.connections import Connections, OwnLoop, Purpose
 from streamkeep.coordinators import Coordinators
 from streamkeep.metadata_cache import MetadataCache
+from streamkeep.security import ClientSecurity, Credentials, Tls
 from streamkeep_common.allocator import keep_freed_memory
 from streamkeep_common.errors import from_rpc
 from streamkeep_common.seams.clock import Clock
@@ -33,6 +34,8 @@ class Client:
     `bootstrap` names one or more coordinators, as "host:port", "host:port,host:port" or a list; any of them
     will do, and the others are learned; one that is a broker's is told by NotACoordinatorError at first use.
     `request_timeout_ms` bounds single calls, such as looking up a topic.
+    `tls` and `credentials` are for a secured cluster: see `Tls`, `Password` and `Token`. Producers, consumers
+    and admins take them too, unless they are given a client. `client_id` is the name that quotas go by.
     Nothing is sent before it is used, and it belongs to the event loop on which it is used first. Use it with
     `async with`, or `close` it.
     """
@@ -42,6 +45,9 @@ class Client:
         bootstrap: str | Sequence[str],
         *,
         request_timeout_ms: int = 30_000,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
+        client_id: str = "",
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
@@ -52,7 +58,8 @@ class Client:
         self.request_timeout_s = request_timeout_ms / 1_000
         addresses = parse_bootstrap(bootstrap)
         self.loop = OwnLoop("client")
-        self.connections = Connections(network or _network_of(addresses), self.loop)
+        network = _network_of(addresses, network, ClientSecurity(tls, credentials), client_id)
+        self.connections = Connections(network, self.loop)
         self.coordinators = Coordinators(addresses, self.connections, self.clock, self.rng)
         self.metadata = MetadataCache(self.coordinators, self.loop, self.clock, self.rng)
         self._closed = False
@@ -92,6 +99,17 @@ class Client:
             raise from_rpc(error) from None
 
 
+def client_for(
+    bootstrap: str | Sequence[str] | Client, tls: Tls | None, credentials: Credentials | None, **options: Any
+) -> Client:
+    """The shared client that was given, or a new one."""
+    if not isinstance(bootstrap, Client):
+        return Client(bootstrap, tls=tls, credentials=credentials, **options)
+    if tls is not None or credentials is not None:
+        raise ValueError("a shared Client has its own connections: give tls and credentials to the Client")
+    return bootstrap
+
+
 def parse_bootstrap(bootstrap: str | Sequence[str]) -> list[str]:
     """The addresses named. ValueError, saying what is wrong, unless each is host:port."""
     named = bootstrap.split(",") if isinstance(bootstrap, str) else bootstrap
@@ -115,13 +133,16 @@ def _real_clock() -> Clock:
     return RealClock()
 
 
-def _network_of(addresses: Sequence[str]) -> Network:
+def _network_of(
+    addresses: Sequence[str], given: Network | None, security: ClientSecurity, client_id: str
+) -> Network:
     """The machine's, unless they are addresses of a cluster within this process (`streamkeep.testing`)."""
-    if any(map(is_in_process, addresses)):
-        from streamkeep_common.seams.memory.network import MemoryNetwork
+    if given is None and not any(map(is_in_process, addresses)):
+        from streamkeep_common.security.networks import client_network
 
-        return MemoryNetwork()
-    from streamkeep_common.record_network import RecordNetwork
-    from streamkeep_common.seams.real.network import GrpcNetwork
+        return client_network(security.tls, security.credentials, client_id)
+    if security.tls is not None:
+        raise ValueError("TLS needs the machine's network: start a test cluster with secure=True")
+    from streamkeep_common.seams.memory.network import MemoryNetwork
 
-    return RecordNetwork(GrpcNetwork())
+    return given or MemoryNetwork()

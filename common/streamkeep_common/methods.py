@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from streamkeep_common.seams.network import StreamMethod, UnaryMethod
+from streamkeep_proto.v1 import authentication_pb2 as authentication
 from streamkeep_proto.v1 import authorization_pb2 as access
 from streamkeep_proto.v1 import broker_pb2 as broker
 from streamkeep_proto.v1 import coordinator_pb2 as coordinator
@@ -12,6 +13,7 @@ from streamkeep_proto.v1 import replication_pb2 as replication
 from streamkeep_proto.v1 import settings_pb2 as settings
 from streamkeep_proto.v1 import transactions_pb2 as transactions
 
+AUTHENTICATION_SERVICE = "streamkeep.v1.AuthenticationService"
 BROKER_SERVICE = "streamkeep.v1.BrokerService"
 METADATA_SERVICE = "streamkeep.v1.MetadataService"
 ADMIN_SERVICE = "streamkeep.v1.AdminService"
@@ -23,6 +25,14 @@ GROUP_SERVICE = "streamkeep.v1.GroupService"
 TRANSACTION_SERVICE = "streamkeep.v1.TransactionService"
 REPLICATION_SERVICE = "streamkeep.v1.ReplicationService"
 SETTINGS_SERVICE = "streamkeep.v1.SettingsService"
+
+# --- AuthenticationService ---
+LOGIN = StreamMethod(
+    f"/{AUTHENTICATION_SERVICE}/Login", authentication.LoginRequest, authentication.LoginResponse
+)
+WHO_AM_I = UnaryMethod(
+    f"/{AUTHENTICATION_SERVICE}/WhoAmI", authentication.WhoAmIRequest, authentication.WhoAmIResponse
+)
 
 # --- BrokerService ---
 INIT_PRODUCER = UnaryMethod(

@@ -2,14 +2,15 @@
 
 Before such a stream is opened, the broker is asked on which port it accepts plain connections. Where none can
 be made (a firewall, an address that is translated on the way, an older broker) the stream goes over gRPC,
-too: that only costs more processor time on both sides.
+too: that only costs more processor time on both sides. "Plain" means without gRPC: both wires have the
+listener's TLS.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
@@ -28,15 +29,16 @@ from streamkeep_common.seams import (
     ClientStream,
     Listener,
     Network,
-    Pieces,
     RpcError,
     Service,
     Status,
     StreamMethod,
     UnaryMethod,
 )
-from streamkeep_common.seams.tasks import start_task
+from streamkeep_common.seams.opening import Openings
 from streamkeep_common.seams.tcp import Endpoint, TcpNetwork, TcpStreams
+from streamkeep_common.seams.tls.accepting import ServerTls
+from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_proto.v1.broker_pb2 import FindRecordPortRequest, FindRecordPortResponse
 
 Q = TypeVar("Q", bound=Message)
@@ -62,7 +64,7 @@ class RecordPort(NamedTuple):
 
 class RecordNetwork:
     """See `seams.Network`. `record_ports` are by the address that is listened on; others take any free
-    one."""
+    one. If `grpc` dials with TLS, `tls` must be given too."""
 
     def __init__(
         self,
@@ -70,7 +72,9 @@ class RecordNetwork:
         *,
         record_ports: Mapping[str, RecordPort] | None = None,
         streams: Collection[StreamMethod[Any, Any]] = RECORD_STREAMS,
+        tls: TlsContexts | None = None,
     ) -> None:
+        self._tls = tls
         self._grpc = grpc
         self._record_ports = record_ports or {}
         self._streams = streams
@@ -79,13 +83,17 @@ class RecordNetwork:
     def dial(self, address: str) -> Channel:
         return _Channel(address, self._grpc.dial(address), self)
 
-    async def serve(self, address: str, services: Sequence[Service]) -> Listener:
+    async def serve(
+        self, address: str, services: Sequence[Service], tls: ServerTls | None = None
+    ) -> Listener:
         port = self._record_ports.get(address, RecordPort())
         plain = await TcpNetwork().serve(
-            _with_port(address, port.listen), [self._record_streams(each) for each in services]
+            _with_port(address, port.listen), [self._record_streams(each) for each in services], tls
         )
         answer = FindRecordPortResponse(
-            port=port.advertised or self.port_to_tell(plain.address), listener_id=plain.id
+            port=port.advertised or self.port_to_tell(plain.address),
+            listener_id=plain.id,
+            accepts_headers=True,
         )
 
         async def tell(_request: FindRecordPortRequest, _info: CallInfo) -> FindRecordPortResponse:
@@ -93,7 +101,7 @@ class RecordNetwork:
 
         try:
             grpc = await self._grpc.serve(
-                address, [*services, Service(BROKER_SERVICE, {FIND_RECORD_PORT: tell}, {})]
+                address, [*services, Service(BROKER_SERVICE, {FIND_RECORD_PORT: tell}, {})], tls
             )
         except OSError:
             await plain.stop(0)
@@ -121,7 +129,9 @@ class RecordNetwork:
             answer = await channel.call(FIND_RECORD_PORT, FindRecordPortRequest(), timeout_s=FIND_TIMEOUT_S)
         finally:
             await channel.close()
-        return Endpoint(_with_port(address, answer.port), answer.listener_id)
+        return Endpoint(
+            _with_port(address, answer.port), answer.listener_id, self._tls, answer.accepts_headers
+        )
 
     def _record_streams(self, service: Service) -> Service:
         streams = {method: handler for method, handler in service.streams.items() if method in self._streams}
@@ -134,7 +144,7 @@ class _Channel:
         self._grpc = grpc
         self._plain = TcpStreams()
         self._network = network
-        self._openings: dict[asyncio.Task[Any], None] = {}
+        self._openings = Openings()
         self._closed = False
 
     async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
@@ -143,15 +153,11 @@ class _Channel:
     def open(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
         if self._closed or not self._network.is_plain(method, self._address):
             return self._grpc.open(method)
-        opening = start_task(self._open(method))
-        self._openings[opening] = None
-        opening.add_done_callback(self._opened)
-        return _Opening(opening)
+        return self._openings.start(self._open(method))
 
     async def close(self) -> None:
         self._closed = True
-        for opening in tuple(self._openings):
-            opening.cancel()
+        self._openings.cancel()
         self._plain.close()
         await self._grpc.close()
 
@@ -163,7 +169,7 @@ class _Channel:
         try:
             endpoint = await self._network.find(self._address)
         except RpcError as error:
-            if error.status is Status.UNAVAILABLE:
+            if error.status in (Status.UNAVAILABLE, Status.UNAUTHENTICATED):
                 raise
             if error.status is not Status.DEADLINE_EXCEEDED:  # else it is busy, and may answer the next one
                 self._network.avoid(self._address)
@@ -178,49 +184,6 @@ class _Channel:
         if not stream.is_accepted and await self._network.find(self._address) == endpoint:
             self._network.avoid(self._address)  # it is there, and its port cannot be reached
         return None
-
-    def _opened(self, opening: asyncio.Task[Any]) -> None:
-        del self._openings[opening]
-        if not opening.cancelled():
-            opening.exception()  # whoever uses the stream is told; it is no fault that nobody does
-
-
-class _Opening(Generic[Q, R]):
-    """A stream for which it is not decided yet whether it is plain or gRPC; see `seams.ClientStream`."""
-
-    def __init__(self, opening: asyncio.Task[ClientStream[Q, R]]) -> None:
-        self._opening = opening
-        self._stream: ClientStream[Q, R] | None = None
-
-    @property
-    def received_bytes(self) -> int:
-        return 0 if self._stream is None else self._stream.received_bytes
-
-    async def send(self, message: Q | bytes | Pieces) -> None:
-        try:
-            stream = self._stream or await self._opened()
-        except asyncio.CancelledError:
-            self.cancel()
-            raise
-        await stream.send(message)
-
-    async def receive(self) -> R | None:
-        return await (self._stream or await self._opened()).receive()
-
-    async def half_close(self) -> None:
-        await (self._stream or await self._opened()).half_close()
-
-    def cancel(self) -> None:
-        if not self._opening.cancel() and not self._opening.cancelled() and not self._opening.exception():
-            self._opening.result().cancel()
-
-    async def _opened(self) -> ClientStream[Q, R]:
-        """Cancelling this does not cancel the opening. Raises RpcError if that fails."""
-        await asyncio.wait((self._opening,))
-        if self._opening.cancelled():
-            raise RpcError(Status.CANCELLED, "the stream was cancelled")
-        self._stream = self._opening.result()
-        return self._stream
 
 
 class _Listener:

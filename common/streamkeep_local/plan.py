@@ -28,6 +28,8 @@ class ServerPlan:
     address: str
     data_dir: Path
     log: Path
+    settings: tuple[tuple[str, str], ...] = ()
+    """Further ones, by name; of two with the same name the later counts."""
 
     @property
     def name(self) -> str:
@@ -46,7 +48,8 @@ class ServerPlan:
         else:
             addresses = ",".join(coordinator.address for coordinator in coordinators)
             own = ["--data-dirs", str(self.data_dir), "--coordinators", addresses]
-        return ["-m", f"streamkeep_{self.role}", *common, *own]
+        flags = [word for name, text in self.settings for word in (f"--{name.replace('_', '-')}", text)]
+        return ["-m", f"streamkeep_{self.role}", *common, *own, *flags]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +68,16 @@ class ClusterPlan:
     def ports(self) -> dict[str, int]:
         """By the name of the process; only those that are settled."""
         return {server.name: server.port for server in self.servers if server.port}
+
+    def with_settings(self, by_role: Mapping[str, Mapping[str, str]]) -> ClusterPlan:
+        """The same processes, with further settings."""
+
+        def tuned(server: ServerPlan) -> ServerPlan:
+            return replace(server, settings=(*server.settings, *by_role[server.role].items()))
+
+        return replace(
+            self, coordinators=[*map(tuned, self.coordinators)], brokers=[*map(tuned, self.brokers)]
+        )
 
     def with_ports(self, ports: Mapping[str, int]) -> ClusterPlan:
         """The same processes, those named at these ports."""

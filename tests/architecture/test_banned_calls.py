@@ -35,6 +35,8 @@ NEVER = {
 EDGES = (
     "common/streamkeep_common/seams/real/",
     "common/streamkeep_common/seams/tcp/",
+    "common/streamkeep_common/seams/tls/",
+    "common/streamkeep_common/security/",
     "common/streamkeep_common/server/",
     "common/streamkeep_local/",
     "client/streamkeep/testing/",

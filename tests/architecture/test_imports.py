@@ -9,6 +9,9 @@ from tests.architecture.source import imported_names, modules
 
 EXTRAS = {
     "click",
+    "cryptography",
+    "jwt",
+    "scramp",
     "rich",
     "msgspec",
     "structlog",

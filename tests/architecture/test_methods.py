@@ -6,6 +6,7 @@ from google.protobuf.message_factory import GetMessageClass
 from streamkeep_common import methods
 from streamkeep_common.seams import StreamMethod, UnaryMethod
 from streamkeep_proto.v1 import (
+    authentication_pb2,
     authorization_pb2,
     broker_pb2,
     coordinator_pb2,
@@ -18,6 +19,7 @@ from streamkeep_proto.v1 import (
 
 PROTOS = (
     authorization_pb2,
+    authentication_pb2,
     broker_pb2,
     coordinator_pb2,
     groups_pb2,

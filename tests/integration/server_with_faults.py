@@ -45,8 +45,8 @@ class RoutedNetwork:
     def dial(self, address: str) -> Channel:
         return self._real.dial(self._routes.get(address, address))
 
-    async def serve(self, address: str, services: Sequence[Service]) -> Listener:
-        return await self._real.serve(address, services)
+    async def serve(self, address: str, services: Sequence[Service], tls=None) -> Listener:
+        return await self._real.serve(address, services, tls)
 
 
 class LinkedRecordNetwork(RecordNetwork):

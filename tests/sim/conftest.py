@@ -4,6 +4,7 @@ from typing import cast
 
 import pytest
 
+from tests.security.contract_worlds import SECURED_WORLDS
 from tests.sim.worlds import (
     RunScenario,
     run_in_memory,
@@ -23,8 +24,9 @@ from tests.sim.worlds import (
         run_with_records,
         run_simulated,
         run_in_memory,
+        *SECURED_WORLDS.values(),
     ],
-    ids=["real", "plain", "plain-uvloop", "records", "simulated", "in-memory"],
+    ids=["real", "plain", "plain-uvloop", "records", "simulated", "in-memory", *SECURED_WORLDS],
 )
 def run(request: pytest.FixtureRequest) -> RunScenario:
     """Runs a scenario of a contract suite in one of the worlds."""

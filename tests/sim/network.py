@@ -179,7 +179,7 @@ class SimNetwork:
     def dial(self, address: str) -> SimChannel:
         return SimChannel(self._fabric, self._process, address)
 
-    async def serve(self, address: str, services: Sequence[Service]) -> SimListener:
+    async def serve(self, address: str, services: Sequence[Service], tls: None = None) -> SimListener:
         return self._fabric.listen(self._process, address, services)
 
 

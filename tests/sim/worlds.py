@@ -80,30 +80,30 @@ class _SimulatedWorld:
 
 def run_really(scenario: Scenario) -> None:
     """Fails also if a task or callback died unseen."""
-    _run_in(_RealWorld, scenario)
+    run_in(_RealWorld, scenario)
 
 
 def run_plainly(scenario: Scenario) -> None:
     """As `run_really`, over plain connections."""
-    _run_in(_PlainWorld, scenario)
+    run_in(_PlainWorld, scenario)
 
 
 def run_plainly_as_servers_do(scenario: Scenario) -> None:
     """The same on uvloop."""
-    _run_in(_PlainWorld, scenario, loop_factory=uvloop.new_event_loop)
+    run_in(_PlainWorld, scenario, loop_factory=uvloop.new_event_loop)
 
 
 def run_with_records(scenario: Scenario) -> None:
     """As `run_really`, with streams over plain connections that are found by a call of gRPC."""
-    _run_in(_WorldOfRecords, scenario)
+    run_in(_WorldOfRecords, scenario)
 
 
 def run_in_memory(scenario: Scenario) -> None:
     """As `run_really`."""
-    _run_in(_WorldInMemory, scenario)
+    run_in(_WorldInMemory, scenario)
 
 
-def _run_in(
+def run_in(
     make_world: Callable[[], Seams],
     scenario: Scenario,
     loop_factory: Callable[[], asyncio.AbstractEventLoop] | None = None,

@@ -9,9 +9,10 @@ from typing import Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from streamkeep.client import Client
+from streamkeep.client import Client, client_for
 from streamkeep.coordinators import Whom
 from streamkeep.leader_calls import Item
+from streamkeep.security import Credentials, Tls
 from streamkeep_common.errors import raise_if_error
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network, UnaryMethod
@@ -28,17 +29,21 @@ class AdminBase:
         bootstrap: str | Sequence[str] | Client,
         *,
         request_timeout_ms: int = 30_000,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> None:
         self._owns_client = not isinstance(bootstrap, Client)
-        self._client = (
-            bootstrap
-            if isinstance(bootstrap, Client)
-            else Client(
-                bootstrap, request_timeout_ms=request_timeout_ms, network=network, clock=clock, rng=rng
-            )
+        self._client = client_for(
+            bootstrap,
+            tls,
+            credentials,
+            request_timeout_ms=request_timeout_ms,
+            network=network,
+            clock=clock,
+            rng=rng,
         )
         if self._owns_client:
             self._client.loop.owner = "admin"

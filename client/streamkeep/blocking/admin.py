@@ -14,6 +14,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 from streamkeep.admin.admin import Admin as AsyncioAdmin
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.handle import Handle
+from streamkeep.security import Credentials, Tls
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -45,12 +46,20 @@ class Admin(Handle):
         bootstrap: str | Sequence[str] | Client,
         *,
         request_timeout_ms: int = 30_000,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> None:
         self._on_loop = AsyncioAdmin(
-            on_loop(bootstrap), request_timeout_ms=request_timeout_ms, network=network, clock=clock, rng=rng
+            on_loop(bootstrap),
+            request_timeout_ms=request_timeout_ms,
+            tls=tls,
+            credentials=credentials,
+            network=network,
+            clock=clock,
+            rng=rng,
         )
         super().__init__(self._on_loop)
 

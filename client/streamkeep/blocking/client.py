@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 from streamkeep.blocking.handle import Handle
 from streamkeep.client import BROKER_TIMEOUT_S
 from streamkeep.client import Client as LoopClient
+from streamkeep.security import Credentials, Tls
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network, UnaryMethod
 
@@ -24,6 +25,8 @@ class Client(Handle):
     `bootstrap` names one or more coordinators, as "host:port", "host:port,host:port" or a list; any of them
     will do, and the others are learned; one that is a broker's is told by NotACoordinatorError at first use.
     `request_timeout_ms` bounds single calls, such as looking up a topic.
+    `tls` and `credentials` are for a secured cluster: see `Tls`, `Password` and `Token`. Producers, consumers
+    and admins take them too, unless they are given a client. `client_id` is the name that quotas go by.
     It may be shared by threads. Nothing is sent before it is used.
     """
 
@@ -32,12 +35,22 @@ class Client(Handle):
         bootstrap: str | Sequence[str],
         *,
         request_timeout_ms: int = 30_000,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
+        client_id: str = "",
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> None:
         self._on_loop = LoopClient(
-            bootstrap, request_timeout_ms=request_timeout_ms, network=network, clock=clock, rng=rng
+            bootstrap,
+            request_timeout_ms=request_timeout_ms,
+            tls=tls,
+            credentials=credentials,
+            client_id=client_id,
+            network=network,
+            clock=clock,
+            rng=rng,
         )
         super().__init__(self._on_loop)
 

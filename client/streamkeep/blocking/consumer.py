@@ -29,6 +29,7 @@ from streamkeep.consumer.records import ConsumedBatch, Record
 from streamkeep.consumer.starts import Start
 from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.offsets import Isolation
+from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition
 from streamkeep.user_values import check_max_records
@@ -103,6 +104,8 @@ class Consumer(Handle, Generic[K, V]):
         null_headers: bool = False,
         idle_timeout_ms: int | None = None,
         request_timeout_ms: int | None = None,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,

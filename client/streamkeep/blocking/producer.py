@@ -30,6 +30,7 @@ from streamkeep.producer.interceptors import Passage, ProducerInterceptor
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerArguments, options_of
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
+from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.user_values import partition_number
 from streamkeep_common.errors import BufferFullError, StreamkeepError, UnknownPartitionError
@@ -114,6 +115,8 @@ class Producer(Handle, Generic[K, V]):
         transactional_id: str = "",
         transaction_timeout_ms: int = 60_000,
         client_id: str = "",
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,

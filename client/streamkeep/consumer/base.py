@@ -13,7 +13,7 @@ from operator import length_hint
 from types import TracebackType
 from typing import Any, Self
 
-from streamkeep.client import Client
+from streamkeep.client import Client, client_for
 from streamkeep.consumer.fetcher import Fetcher
 from streamkeep.consumer.metrics import ConsumerCounts, ConsumerMetrics
 from streamkeep.consumer.options import ConsumerOptions
@@ -50,10 +50,14 @@ class ConsumerBase:
     ) -> None:
         self._options = options
         self._owns_client = not isinstance(bootstrap, Client)
-        self._client = (
-            bootstrap
-            if isinstance(bootstrap, Client)
-            else Client(bootstrap, network=network, clock=clock, rng=rng)
+        self._client = client_for(
+            bootstrap,
+            options.tls,
+            options.credentials,
+            client_id=options.group.client_id,
+            network=network,
+            clock=clock,
+            rng=rng,
         )
         if self._owns_client:
             self._client.loop.owner = "consumer"

@@ -25,6 +25,7 @@ from streamkeep.consumer.options import (
 )
 from streamkeep.consumer.records import ConsumedBatch, Record
 from streamkeep.offsets import Isolation
+from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, topic_partition_of
 from streamkeep.user_values import check_max_records, offset_of
@@ -91,6 +92,8 @@ class Consumer(BoundedConsumer, Generic[K, V]):
     client_id           what operators see (default: the name of the program).
     assignor            how partitions are divided: "sticky" (default), "range" or "round-robin".
 
+    `tls` and `credentials` are for a secured cluster, as with `Client`.
+
     Only what is replicated is read. Both checksums of a batch are verified before any of it is handed out.
 
     Iterate with `async for record in consumer`, or faster with `async for batch in consumer.batches()`; both
@@ -156,6 +159,8 @@ class Consumer(BoundedConsumer, Generic[K, V]):
         null_headers: bool = False,
         idle_timeout_ms: int | None = None,
         request_timeout_ms: int | None = None,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,

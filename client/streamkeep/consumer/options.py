@@ -10,6 +10,7 @@ from typing import Any, Literal, TypedDict, cast
 from streamkeep.consumer.group_starts import GroupStart, check_group_start
 from streamkeep.consumer.interceptors import ConsumerInterceptor
 from streamkeep.offsets import Isolation, isolation_level
+from streamkeep.security import Credentials, Tls
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
@@ -47,6 +48,8 @@ class ConsumerArguments(TypedDict, total=False):
     client_id: str
     assignor: Assignor
     interceptors: Sequence[ConsumerInterceptor]
+    tls: Tls | None
+    credentials: Credentials | None
     network: Network | None
     clock: Clock | None
     rng: random.Random | None
@@ -95,6 +98,8 @@ class ConsumerOptions:
     null_headers: bool = False
     idle_timeout_ms: int | None = None
     request_timeout_ms: int | None = None
+    tls: Tls | None = None
+    credentials: Credentials | None = None
     group: GroupOptions = GroupOptions()
 
     @classmethod

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Self
 
-from streamkeep.client import Client
+from streamkeep.client import Client, client_for
 from streamkeep.connections import OwnLoop
 from streamkeep.producer.accumulator import TopicBuffer
 from streamkeep.producer.arguments import (
@@ -54,10 +54,14 @@ class ProducerBase:
     ) -> None:
         self._options = options
         self._owns_client = not isinstance(bootstrap, Client)
-        self._client = (
-            bootstrap
-            if isinstance(bootstrap, Client)
-            else Client(bootstrap, network=network, clock=clock, rng=rng)
+        self._client = client_for(
+            bootstrap,
+            options.tls,
+            options.credentials,
+            client_id=options.client_id,
+            network=network,
+            clock=clock,
+            rng=rng,
         )
         if self._owns_client:
             self._client.loop.owner = "producer"

@@ -8,6 +8,7 @@ from dataclasses import dataclass, fields
 from typing import Any, Literal, TypedDict, get_args
 
 from streamkeep.producer.interceptors import ProducerInterceptor
+from streamkeep.security import Credentials, Tls
 from streamkeep_common.limits import MAX_TRANSACTIONAL_ID, MIB
 from streamkeep_common.partitioning import Partitioner
 from streamkeep_common.records import Codec
@@ -36,6 +37,8 @@ class ProducerArguments(TypedDict, total=False):
     transaction_timeout_ms: int
     client_id: str
     interceptors: Sequence[ProducerInterceptor]
+    tls: Tls | None
+    credentials: Credentials | None
     network: Network | None
     clock: Clock | None
     rng: random.Random | None
@@ -55,6 +58,8 @@ class ProducerOptions:
     transactional_id: str = ""
     transaction_timeout_ms: int = 60_000
     client_id: str = ""
+    tls: Tls | None = None
+    credentials: Credentials | None = None
 
     def __post_init__(self) -> None:
         _check(self.linger_ms >= 0, "linger_ms cannot be negative")

@@ -25,6 +25,7 @@ from streamkeep.producer.options import (
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
 from streamkeep.producer.transaction import Transaction
 from streamkeep.producer.transactional_producer import TransactionalProducer
+from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep_common.limits import MIB
 from streamkeep_common.partitioning import Partitioner
@@ -63,7 +64,9 @@ class Producer(TransactionalProducer, Generic[K, V]):
     transaction_timeout_ms
                     a transaction that is open for longer is aborted by the cluster (default 60000).
     client_id       how operators and a fenced predecessor know a transactional producer (default: the name
-                    of the program).
+                    of the program). If it is given, quotas go by it too.
+    tls, credentials
+                    for a secured cluster, as with `Client`.
 
     Acknowledged means stored durably on all in-sync replicas. Use it with `async with`, which delivers what
     is buffered before it ends (for at most a second if it is cancelled), or with `start` and `close`.
@@ -117,6 +120,8 @@ class Producer(TransactionalProducer, Generic[K, V]):
         transactional_id: str = "",
         transaction_timeout_ms: int = 60_000,
         client_id: str = "",
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
         network: Network | None = None,
         clock: Clock | None = None,
         rng: random.Random | None = None,

@@ -9,6 +9,8 @@ from pathlib import Path
 from threading import Event
 from typing import Any, Literal, TypeVar, overload
 
+from streamkeep.client import Client
+from streamkeep.security import Credentials, Tls
 from streamkeep.streams.codecs import Format, key_codec, source_codec
 from streamkeep.streams.driver import Driver
 from streamkeep.streams.dsl.stream import Stream
@@ -130,17 +132,23 @@ class App:
         return Table(self._graph, step, stored_in(step.topic, source.value.decode))
 
     def run(
-        self, bootstrap: str | Sequence[str] = "localhost:7101", *, until: Literal["end"] | None = None
+        self,
+        bootstrap: str | Sequence[str] = "localhost:7101",
+        *,
+        until: Literal["end"] | None = None,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
     ) -> Metrics:
         """Process in this thread until `stop`, Ctrl-C or SIGTERM, then commit and return the metrics.
 
         With `until="end"` it reads what the inputs hold now, closes all windows, and returns. Raises
         TopologyError, ProcessingError, StateError, or the SDK's errors. Once it has started, it waits for a
-        cluster that is unavailable.
+        cluster that is unavailable. `tls` and `credentials` are as with `streamkeep.Client`.
         """
         if until not in (None, "end"):
             raise ValueError(f"until is 'end' or None, not {until!r}")
-        run = Run(plan(self._graph), self._options, bootstrap, self._stopping)
+        client = Client(bootstrap, tls=tls, credentials=credentials)
+        run = Run(plan(self._graph), self._options, client, self._stopping)
         with self._running(run.fetch):
             self._metrics = run.metrics
             try:

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from streamkeep.blocking.client import Bootstrap, on_loop
 from streamkeep.blocking.handle import Handle
+from streamkeep.security import Credentials, Tls
 from streamkeep.streams.codecs import Format, codec_of, key_codec
 from streamkeep.streams.runtime.loading import TopicCopy
 
@@ -22,9 +23,18 @@ class View(Handle, Mapping[K, V]):
     be followed. Use it with `with`, or `close` it.
     """
 
-    def __init__(self, bootstrap: Bootstrap, topic: str, *, key: Format[K], value: Format[V]) -> None:
+    def __init__(
+        self,
+        bootstrap: Bootstrap,
+        topic: str,
+        *,
+        key: Format[K],
+        value: Format[V],
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
+    ) -> None:
         self._key, self._value = key_codec(key), codec_of(value)
-        self._copy = TopicCopy(on_loop(bootstrap), topic)
+        self._copy = TopicCopy(on_loop(bootstrap), topic, tls, credentials)
         super().__init__(self._copy)
         try:
             self._call(self._copy.start)

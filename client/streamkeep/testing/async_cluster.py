@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from streamkeep.admin.settings import SettingsArgument
 from streamkeep.consumer.records import Record
+from streamkeep.security import Tls
 from streamkeep.testing.background import Background
 from streamkeep.testing.controls import Controls
 from streamkeep.topic_partition import TopicPartition
@@ -28,6 +29,11 @@ class AsyncCluster:
     def bootstrap(self) -> str:
         """See `Cluster.bootstrap`."""
         return self._controls.bootstrap
+
+    @property
+    def tls(self) -> Tls | None:
+        """See `Cluster.tls`."""
+        return self._controls.tls
 
     @property
     def brokers(self) -> list[int]:

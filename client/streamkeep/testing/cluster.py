@@ -6,11 +6,13 @@ import asyncio
 import threading
 import warnings
 from collections.abc import Callable, Mapping
+from functools import partial
 from types import TracebackType
 from typing import Self
 
 from streamkeep.admin.settings import SettingsArgument
 from streamkeep.consumer.records import Record
+from streamkeep.security import Tls
 from streamkeep.testing.async_cluster import WAIT_S, AsyncCluster
 from streamkeep.testing.background import THREAD_NAME, Background
 from streamkeep.testing.controls import Controls
@@ -28,6 +30,8 @@ class Cluster:
                           of this process reach it by `bootstrap`, from any thread and event loop; nobody else
                           does. True: processes of their own on free ports of 127.0.0.1, data in a temporary
                           directory; slower to start, and for programs that are started as processes, too.
+    secure                with TLS, authentication and ACLs, as `streamctl dev --secure`; see `tls`. It
+                          implies `processes`.
     coordinator_settings  settings of the servers that differ from their defaults, by name, as text: see
     broker_settings       docs/settings.md.
 
@@ -45,13 +49,14 @@ class Cluster:
         coordinators: int = 1,
         brokers: int = 1,
         processes: bool = False,
+        secure: bool = False,
         coordinator_settings: Mapping[str, str] | None = None,
         broker_settings: Mapping[str, str] | None = None,
     ) -> None:
         self._background: Background | None = None
         if not 1 <= coordinators <= 7 or not 1 <= brokers <= 99:
             raise ValueError("a cluster has 1 to 7 coordinators and 1 to 99 brokers")
-        make_servers, make_loop = _kind(in_processes=processes)
+        make_servers, make_loop = _kind(in_processes=processes or secure, secure=secure)
         servers = make_servers(coordinators, brokers, coordinator_settings or {}, broker_settings or {})
         self._controls = Controls(servers)
         self._make_loop = make_loop
@@ -132,6 +137,12 @@ class Cluster:
         """What to give to `Producer`, `Consumer`, `Admin` or `Client`: the coordinators as "host:port",
         several with commas."""
         return self._controls.bootstrap
+
+    @property
+    def tls(self) -> Tls | None:
+        """With `secure`, what makes a client the super user `admin`; else None. Other users need only
+        `Tls(ca_file=cluster.tls.ca_file)`, and a password."""
+        return self._controls.tls
 
     @property
     def brokers(self) -> list[int]:
@@ -268,14 +279,14 @@ class Cluster:
 MakeServers = Callable[[int, int, Mapping[str, str], Mapping[str, str]], Servers]
 
 
-def _kind(*, in_processes: bool) -> tuple[MakeServers, Callable[[], asyncio.AbstractEventLoop]]:
+def _kind(*, in_processes: bool, secure: bool) -> tuple[MakeServers, Callable[[], asyncio.AbstractEventLoop]]:
     """Imported when a cluster is made: the SDK needs no servers, and their code takes a while to load."""
     require_servers()
     if in_processes:
         from streamkeep.testing.processes import ProcessServers
         from streamkeep.testing.processes import make_loop as make_plain_loop
 
-        return ProcessServers, make_plain_loop
+        return partial(ProcessServers, secure=secure), make_plain_loop
     from streamkeep.testing.in_process import InProcessServers
     from streamkeep.testing.life import make_loop
 

@@ -14,6 +14,7 @@ from streamkeep.admin.settings import SettingsArgument
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import Record
+from streamkeep.security import Tls
 from streamkeep.testing.failures import ClusterError
 from streamkeep.testing.servers import Servers
 from streamkeep.topic_partition import TopicPartition
@@ -38,6 +39,10 @@ class Controls:
         return self._servers.bootstrap
 
     @property
+    def tls(self) -> Tls | None:
+        return self._servers.tls
+
+    @property
     def brokers(self) -> list[int]:
         return [number for number, runs in self._servers.brokers.items() if runs]
 
@@ -48,7 +53,7 @@ class Controls:
     async def start(self) -> None:
         self._starting = asyncio.create_task(self._servers.start())
         await self._starting
-        self._client = Client(self._servers.bootstrap)
+        self._client = Client(self.bootstrap, tls=self.tls)
 
     async def stop(self) -> None:
         if self._starting is not None:  # it may still be clearing up after having been cancelled
@@ -217,7 +222,7 @@ class Controls:
     def _newcomer(self) -> Client:
         """A client that knows nothing yet: no topic that was deleted since, and perhaps made anew."""
         self._running_client()
-        return Client(self._servers.bootstrap)
+        return Client(self.bootstrap, tls=self.tls)
 
     def _running_client(self) -> Client:
         if self._client is None:

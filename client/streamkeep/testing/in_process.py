@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from streamkeep.security import Tls
 from streamkeep.testing.failures import ClusterError
 from streamkeep.testing.life import Life
 from streamkeep_broker.broker import Broker
@@ -64,6 +65,10 @@ class InProcessServers:
             number: _broker(number, f"broker-{number}.{domain}:7201", self.bootstrap, broker_settings)
             for number in range(1, brokers + 1)
         }
+
+    @property
+    def tls(self) -> Tls | None:
+        return None
 
     @property
     def brokers(self) -> dict[int, bool]:

@@ -12,19 +12,20 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
 from pathlib import Path
 
+from streamkeep.security import Tls
 from streamkeep.testing import guardian
 from streamkeep.testing.failures import ClusterError
 from streamkeep_local.cluster_file import NOT_LIVING, ProcessRecord
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.launch import launch, readiness
-from streamkeep_local.plan import BROKER, ClusterPlan, ServerPlan, plan_cluster
+from streamkeep_local.plan import BROKER, COORDINATOR, ClusterPlan, plan_cluster
 from streamkeep_local.processes import Handle, reap, state_of
+from streamkeep_local.security import issue_certificates, secured, tls_files
 from streamkeep_local.store import ClusterStore
 from streamkeep_local.supervisor import Supervisor
 
@@ -38,7 +39,11 @@ class ProcessServers:
         brokers: int,
         coordinator_settings: Mapping[str, str],
         broker_settings: Mapping[str, str],
+        *,
+        secure: bool = False,
     ) -> None:
+        self.tls: Tls | None = None
+        self._is_secure = secure
         self._counts = coordinators, brokers
         self._settings = coordinator_settings, broker_settings
         self._store: ClusterStore | None = None
@@ -74,11 +79,10 @@ class ProcessServers:
     def _plan(self, folder: Path) -> ClusterPlan:
         (coordinators, brokers), (coordinator_settings, broker_settings) = self._counts, self._settings
         plan = plan_cluster(folder, coordinators=coordinators, brokers=brokers, port_base=0)
-        return replace(
-            plan,
-            coordinators=[_tuned(server, coordinator_settings) for server in plan.coordinators],
-            brokers=[_tuned(server, broker_settings) for server in plan.brokers],
-        )
+        if self._is_secure:
+            issue_certificates(folder)
+            plan, self.tls = secured(plan), Tls(**tls_files(folder))
+        return plan.with_settings({COORDINATOR: coordinator_settings, BROKER: broker_settings})
 
     async def start_broker(self, number: int) -> None:
         store, record = self._known(number)
@@ -120,23 +124,6 @@ def _guarded(folder: Path) -> subprocess.Popen[bytes]:
     """See `guardian`. It has a session of its own, for Ctrl-C is not meant for it."""
     command = [sys.executable, "-P", guardian.__file__, str(folder)]
     return subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)  # noqa: S603 - all ours
-
-
-@dataclass(frozen=True, slots=True)
-class _TunedServer(ServerPlan):
-    """A server with settings of its own, by name."""
-
-    settings: tuple[tuple[str, str], ...] = ()
-
-    def arguments(self, coordinators: Sequence[ServerPlan]) -> list[str]:
-        flags = [word for name, text in self.settings for word in (f"--{name.replace('_', '-')}", text)]
-        return [*ServerPlan.arguments(self, coordinators), *flags]
-
-
-def _tuned(server: ServerPlan, settings: Mapping[str, str]) -> ServerPlan:
-    return _TunedServer(
-        server.role, server.id, server.address, server.data_dir, server.log, tuple(settings.items())
-    )
 
 
 def make_loop() -> asyncio.AbstractEventLoop:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from streamkeep.security import Tls
+
 
 class Servers(Protocol):
     """The coordinators and brokers of one cluster, each numbered from 1. All of it on one event loop."""
@@ -11,6 +13,11 @@ class Servers(Protocol):
     @property
     def bootstrap(self) -> str:
         """The coordinators' addresses, once they have started."""
+        ...
+
+    @property
+    def tls(self) -> Tls | None:
+        """The admin's, if the cluster is secured."""
         ...
 
     @property

@@ -8,11 +8,14 @@ Nothing here retries.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar
 
 from google.protobuf.message import Message
+
+if TYPE_CHECKING:
+    from streamkeep_common.seams.tls.accepting import ServerTls
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -54,12 +57,26 @@ class RpcError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Headers:
+    """What a caller sends ahead of a call's messages. Only the real networks carry them."""
+
+    authorization: str = field(default="", repr=False)
+    client_id: str = ""
+
+
+NO_HEADERS: Final = Headers()
+ANONYMOUS: Final = "User:ANONYMOUS"
+"""The principal of a caller without credentials."""
+
+
+@dataclass(frozen=True, slots=True)
 class UnaryMethod(Generic[Q, R]):
     """One request, one response. `path` is "/package.Service/Method"."""
 
     path: str
     request_type: type[Q]
     response_type: type[R]
+    headers: Headers = field(default=NO_HEADERS, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,13 +86,57 @@ class StreamMethod(Generic[Q, R]):
     path: str
     request_type: type[Q]
     response_type: type[R]
+    headers: Headers = field(default=NO_HEADERS, compare=False)
+
+
+class Connection(Protocol):
+    """A client's connection to a listener with TLS."""
+
+    @property
+    def is_tls(self) -> bool:
+        """False if the client speaks plaintext all the same."""
+        ...
+
+    @property
+    def certificate(self) -> bytes | None:
+        """The client's verified certificate (DER), if it sent one."""
+        ...
+
+    def admit(self) -> None:
+        """A call has authenticated: lift the limits on time and size."""
+        ...
+
+    def on_close(self, callback: Callable[[], None]) -> None:
+        """Call back once the connection has ended; at once if it has."""
+        ...
+
+    def close(self) -> None:
+        """End it, after a moment in which a last answer can go out."""
+        ...
 
 
 @dataclass(frozen=True, slots=True)
 class CallInfo:
-    """What a server knows of the caller."""
+    """What a server knows of the caller. Authentication fills in the fields from `principal` on."""
 
     peer: str
+    headers: Headers = NO_HEADERS
+    connection: Connection | None = None
+    principal: str = ANONYMOUS
+    mechanism: str = "anonymous"
+    is_broker: bool = False
+    is_coordinator: bool = False
+
+    @property
+    def client_id(self) -> str:
+        """What the client calls itself; not verified."""
+        return self.headers.client_id
+
+    @property
+    def host(self) -> str:
+        """The caller's IP address, written the same way for both wires."""
+        host = (self.peer.rpartition(":")[0] or self.peer).removeprefix("ipv4:").removeprefix("ipv6:")
+        return host.removeprefix("%5B").removesuffix("%5D").strip("[]").removeprefix("::ffff:")
 
 
 class ClientStream(Protocol[Q_contra, R_co]):
@@ -188,6 +249,8 @@ class Network(Protocol):
         """A channel to host:port; no I/O yet. Two dials never share a connection."""
         ...
 
-    async def serve(self, address: str, services: Sequence[Service]) -> Listener:
+    async def serve(
+        self, address: str, services: Sequence[Service], tls: ServerTls | None = None
+    ) -> Listener:
         """Listen on host:port (port 0 = any). Raises OSError if the address cannot be had."""
         ...

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Sequence
+from functools import partial
 
+from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Listener, Network, Service
+from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.security.accounts import Accounts, NoAccounts
 from streamkeep_common.server.listener_view import ListenerView
-from streamkeep_common.settings.listeners import ListenerSettings
+from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
 from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
+
+_logger = logging.getLogger(__name__)
 
 
 class Listeners:
@@ -30,20 +37,40 @@ class Listeners:
         settings: Sequence[ListenerSettings],
         services: Sequence[Service],
         image: Callable[[], ClusterImage],
+        accounts: Accounts | None = None,
     ) -> None:
         """Serve on each; `image` is what this server knows of the cluster. OSError if one cannot be had."""
         default, *further = settings
+        is_secured = default.names_servers or any(each.serves_tls for each in settings)
+        serve = partial(_serve_secured, accounts or NoAccounts()) if is_secured else _serve_open
         try:
-            self._listeners.append(await network.serve(default.listen, services))
+            self._listeners.append(await serve(network, default, services))
             for each in further:
                 view = ListenerView(each.name, image)
-                listener = await network.serve(each.listen, view.services(services))
+                listener = await serve(network, each, view.services(services))
                 self._listeners.append(listener)
                 address = ListenerAddress(name=each.name, address=each.advertised or listener.address)
                 self.further += (address,)
-        except OSError:
+        except (OSError, StreamkeepError):
             await self.stop(0)
             raise
 
     async def stop(self, grace_s: float) -> None:
         await asyncio.gather(*(each.stop(grace_s) for each in self._listeners))
+
+
+async def _serve_open(network: Network, settings: ListenerSettings, services: Sequence[Service]) -> Listener:
+    return await network.serve(settings.listen, services)
+
+
+async def _serve_secured(
+    accounts: Accounts, network: Network, settings: ListenerSettings, services: Sequence[Service]
+) -> Listener:
+    """Also for a plaintext listener beside one with TLS, which must not serve the calls between servers."""
+    from streamkeep_common.security.secured_listener import SecuredListener  # its libraries take memory
+
+    if settings.name == DEFAULT_LISTENER and settings.admits_any_server:
+        _logger.warning("whoever reaches %s may act as a broker or coordinator", settings.listen)
+    listener = SecuredListener(settings, accounts, RealClock())
+    await listener.start(network, services)
+    return listener

@@ -16,8 +16,9 @@ from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams import Clock, Disk, Network, Workers
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.disk import RealDisk
-from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.seams.real.workers import RealWorkers
+from streamkeep_common.seams.tls.files import Tls
+from streamkeep_common.security.networks import server_network
 from streamkeep_common.server import command_line, logs, process
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import Origin, SettingsTable
@@ -38,6 +39,8 @@ class ServerSettings(Protocol):
     def log_format(self) -> str: ...
     @property
     def longest_stop_ms(self) -> int: ...
+    @property
+    def peer_tls(self) -> Tls | None: ...
 
 
 S_contra = TypeVar("S_contra", contravariant=True)
@@ -84,7 +87,7 @@ def main(
             clock=RealClock(),
             rng=random.SystemRandom(),
             disk=RealDisk(),
-            network=GrpcNetwork(),
+            network=server_network(settings.peer_tls),
             workers=RealWorkers(),
             metrics=metrics,
             on_failure=on_failure,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
@@ -18,6 +18,7 @@ from streamkeep_common.settings.listeners import (
     listeners_of,
 )
 from streamkeep_common.settings.reachable import check_reachable
+from streamkeep_common.settings.security import SERVER_SECURITY, SecuritySettings
 from streamkeep_common.settings.table import SettingsTable
 from streamkeep_common.settings.types import (
     Address,
@@ -199,13 +200,14 @@ BROKER_SETTINGS = SettingsTable(
             "How long a stopping broker first waits for other replicas to catch up, where fewer than "
             "min_insync_replicas would be left without it.",
         ),
+        *SERVER_SECURITY,
     ],
     sections={"listeners": LISTENER_SETTINGS},
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BrokerSettings:
+class BrokerSettings(SecuritySettings):
     """A broker's settings with their values; the table says what each means."""
 
     id: int
@@ -255,6 +257,7 @@ class BrokerSettings:
             advertised=self.advertised,
             record_port=self.record_port,
             advertised_record_port=self.advertised_record_port,
+            **self.security_values,
         )
         return (default, *self.listeners)
 
@@ -268,6 +271,7 @@ class BrokerSettings:
         """Defaults, except what is overridden. UnknownSettingError; InvalidSettingError, also if nobody could
         reach this broker where it says that it is."""
         sections = BROKER_SETTINGS.section("listeners", overrides)
-        settings = cls(**BROKER_SETTINGS.values(overrides), listeners=listeners_of("broker", sections))
+        settings = cls(**BROKER_SETTINGS.values(overrides))
+        settings = replace(settings, listeners=listeners_of("broker", sections, settings))
         check_reachable(settings.listen, settings.advertised)
         return settings

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
@@ -15,6 +15,7 @@ from streamkeep_common.settings.listeners import (
     ListenerSettings,
     listeners_of,
 )
+from streamkeep_common.settings.security import SERVER_SECURITY, SecuritySettings
 from streamkeep_common.settings.table import SettingsTable
 from streamkeep_common.settings.types import Address, Directory, Integer, MemberList, duration
 
@@ -118,13 +119,14 @@ COORDINATOR_SETTINGS = SettingsTable(
             "1000",
             "How long a stopping coordinator lets requests finish before it cuts them off.",
         ),
+        *SERVER_SECURITY,
     ],
     sections={"listeners": LISTENER_SETTINGS},
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CoordinatorSettings:
+class CoordinatorSettings(SecuritySettings):
     """A coordinator's settings with their values; the table says what each means."""
 
     id: int
@@ -154,7 +156,9 @@ class CoordinatorSettings:
     @property
     def all_listeners(self) -> tuple[ListenerSettings, ...]:
         """The default one first."""
-        default = ListenerSettings(name=DEFAULT_LISTENER, listen=self.listen, advertised=self.advertised)
+        default = ListenerSettings(
+            name=DEFAULT_LISTENER, listen=self.listen, advertised=self.advertised, **self.security_values
+        )
         return (default, *self.listeners)
 
     @property
@@ -166,4 +170,5 @@ class CoordinatorSettings:
     def of(cls, overrides: Mapping[str, str]) -> CoordinatorSettings:
         """Defaults, except what is overridden. UnknownSettingError, InvalidSettingError."""
         sections = COORDINATOR_SETTINGS.section("listeners", overrides)
-        return cls(**COORDINATOR_SETTINGS.values(overrides), listeners=listeners_of("coordinator", sections))
+        settings = cls(**COORDINATOR_SETTINGS.values(overrides))
+        return replace(settings, listeners=listeners_of("coordinator", sections, settings))

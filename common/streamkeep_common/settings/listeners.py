@@ -8,11 +8,17 @@ addresses of the listeners with the same name of all others.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.settings.reachable import is_wildcard
+from streamkeep_common.settings.security import (
+    LISTENER_SECURITY,
+    SecuritySettings,
+    default_listener_faults,
+    listener_faults,
+)
 from streamkeep_common.settings.table import SettingsTable
 from streamkeep_common.settings.types import Address, Integer
 
@@ -53,12 +59,16 @@ LISTENER_SETTINGS = SettingsTable(
         ),
         RECORD_PORT,
         ADVERTISED_RECORD_PORT,
+        *(
+            (name, kind, default, "If it is not given, the server's setting of this name applies.")
+            for name, kind, default, _ in LISTENER_SECURITY
+        ),
     ],
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ListenerSettings:
+class ListenerSettings(SecuritySettings):
     """A listener's settings with their values; the table says what each means."""
 
     name: str
@@ -68,9 +78,12 @@ class ListenerSettings:
     advertised_record_port: int = 0
 
 
-def listeners_of(scope: str, sections: Mapping[str, Mapping[str, str]]) -> tuple[ListenerSettings, ...]:
+def listeners_of(
+    scope: str, sections: Mapping[str, Mapping[str, str]], server: SecuritySettings
+) -> tuple[ListenerSettings, ...]:
     """All but the default one, by name. InvalidSettingError if nobody could reach one, or if it is said
-    twice where one of them listens."""
+    twice where one of them listens, or if the security settings of any listener contradict each other."""
+    _check(scope, DEFAULT_LISTENER, default_listener_faults(server))
     if DEFAULT_LISTENER in sections:
         raise InvalidSettingError(
             f"{scope} settings of the listener {DEFAULT_LISTENER} have no section of their own: say listen, "
@@ -80,7 +93,9 @@ def listeners_of(scope: str, sections: Mapping[str, Mapping[str, str]]) -> tuple
     for name, texts in sorted(sections.items()):
         if "listen" not in texts:
             raise InvalidSettingError(f"{scope} setting listeners.{name}.listen has to be given")
-        listener = ListenerSettings(name=name, **LISTENER_SETTINGS.values(texts))
+        inherited = {key: value for key, value in server.security_values.items() if key not in texts}
+        listener = ListenerSettings(name=name, **LISTENER_SETTINGS.values(texts) | inherited)
+        _check(scope, name, listener_faults(listener))
         if is_wildcard(listener.advertised or listener.listen):
             raise InvalidSettingError(
                 f"{scope} setting listeners.{name}.advertised has to be given: nobody can connect to "
@@ -91,3 +106,8 @@ def listeners_of(scope: str, sections: Mapping[str, Mapping[str, str]]) -> tuple
     if len(set(listening)) != len(listening):
         raise InvalidSettingError(f"two listeners of the {scope} have the same address to listen on")
     return tuple(found)
+
+
+def _check(scope: str, listener: str, faults: Iterator[str]) -> None:
+    if fault := next(faults, None):
+        raise InvalidSettingError(f"listener {listener} of the {scope}: {fault}")

@@ -144,19 +144,23 @@ class FindRecordPortResponse(_message.Message):
 
     PORT_FIELD_NUMBER: _builtins.int
     LISTENER_ID_FIELD_NUMBER: _builtins.int
+    ACCEPTS_HEADERS_FIELD_NUMBER: _builtins.int
     port: _builtins.int
     """TCP port on the host that was asked."""
     listener_id: _builtins.bytes
     """16 bytes with which whoever listens there greets: on the way to the host the port may lead to another one."""
+    accepts_headers: _builtins.bool
+    """The first frame of a connection may carry headers after the path. Older brokers take the path alone."""
     def __init__(
         self,
         *,
         port: _builtins.int = ...,
         listener_id: _builtins.bytes = ...,
+        accepts_headers: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["listener_id", b"listener_id", "port", b"port"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_headers", b"accepts_headers", "listener_id", b"listener_id", "port", b"port"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

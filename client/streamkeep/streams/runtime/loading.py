@@ -11,6 +11,7 @@ from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.security import Credentials, Tls
 from streamkeep.streams.engine.store import Backend, MemoryBackend
 from streamkeep.streams.metrics import Metrics
 from streamkeep.topic_partition import TopicPartition
@@ -46,10 +47,16 @@ async def restore(
 class TopicCopy:
     """The latest value of each key of a topic, kept up to date. Any thread may read `rows`."""
 
-    def __init__(self, bootstrap: str | Sequence[str] | Client, topic: str) -> None:
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str] | Client,
+        topic: str,
+        tls: Tls | None = None,
+        credentials: Credentials | None = None,
+    ) -> None:
         self.rows = MemoryBackend()
         self._topic = topic
-        self._consumer = Consumer(bootstrap)
+        self._consumer = Consumer(bootstrap, tls=tls, credentials=credentials)
         self._following: asyncio.Task[None] | None = None
 
     async def start(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from threading import Event
 
@@ -45,16 +45,14 @@ _ENDS_SESSION = (
 
 
 class Run:
-    """It ends in order when `stopping` is set."""
+    """It ends in order when `stopping` is set, and closes the client."""
 
-    def __init__(
-        self, graph: Graph, options: Options, bootstrap: str | Sequence[str], stopping: Event
-    ) -> None:
+    def __init__(self, graph: Graph, options: Options, client: Client, stopping: Event) -> None:
         self.metrics = Metrics()
         self._graph = graph
         self._options = options
         self._stopping = stopping
-        self._client = Client(bootstrap)
+        self._client = client
         self._tables = {topic: TopicCopy(self._client, topic) for topic in graph.global_topics}
         self._directory = StateDirectory(options, RealDisk(), self._client.clock.now_ms)
         self._async_calls = AsyncCalls()

@@ -17,6 +17,7 @@ from streamkeep_common.seams.memory.addresses import is_in_process
 from streamkeep_common.seams.memory.network_server import MemoryListener
 from streamkeep_common.seams.memory.network_stream import MemoryClientStream, connected
 from streamkeep_common.seams.network import RpcError, Service, Status, StreamMethod, UnaryMethod
+from streamkeep_common.seams.tls.accepting import ServerTls
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -43,7 +44,11 @@ class MemoryNetwork:
     def dial(self, address: str) -> MemoryChannel:
         return MemoryChannel(address, self._channels)
 
-    async def serve(self, address: str, services: Sequence[Service]) -> MemoryListener:
+    async def serve(
+        self, address: str, services: Sequence[Service], tls: ServerTls | None = None
+    ) -> MemoryListener:
+        if tls is not None:
+            raise OSError(errno.EINVAL, "a cluster within this process has no TLS: use processes=True")
         if self._dead:
             raise OSError(errno.ENETDOWN, f"cannot listen on {address}: its server was killed")
         address = _settled(address)

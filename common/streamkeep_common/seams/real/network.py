@@ -17,6 +17,8 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 from streamkeep_common.seams.network import Channel, Listener, Service
 from streamkeep_common.seams.real.grpc_poller import choose_poller
+from streamkeep_common.seams.tls.accepting import ServerTls
+from streamkeep_common.seams.tls.contexts import TlsContexts
 
 choose_poller()
 
@@ -31,7 +33,9 @@ class GrpcNetwork:
     _user_id: ClassVar[int | None] = None
     """The process in which gRPC was used: this one, or one from which it was forked."""
 
-    def __init__(self) -> None:
+    def __init__(self, tls: TlsContexts | None = None) -> None:
+        """With `tls`, every channel uses it."""
+        self._tls = tls
         self._process_id = os.getpid()
         self._check_process()
 
@@ -39,14 +43,16 @@ class GrpcNetwork:
         self._check_process()
         GrpcNetwork._user_id = self._process_id
         keep_quiet()
-        return GrpcChannel(address, self._check_process)
+        return GrpcChannel(address, self._check_process, self._tls)
 
-    async def serve(self, address: str, services: Sequence[Service]) -> Listener:
+    async def serve(
+        self, address: str, services: Sequence[Service], tls: ServerTls | None = None
+    ) -> Listener:
         from streamkeep_common.seams.real.network_server import listen
 
         self._check_process()
         GrpcNetwork._user_id = self._process_id
-        return await listen(address, services)
+        return await listen(address, services, tls)
 
     def _check_process(self) -> None:
         if os.getpid() != self._process_id or self._user_id not in (None, self._process_id):

@@ -10,10 +10,12 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
+from streamkeep_common.seams.headers import to_pairs
 from streamkeep_common.seams.messages import parse, serialize
 from streamkeep_common.seams.network import Pieces, RpcError, Status, StreamMethod, UnaryMethod
 from streamkeep_common.seams.real.network_read import End, Reader
 from streamkeep_common.seams.real.network_wire import CLIENT_OPTIONS, status_of
+from streamkeep_common.seams.tls.contexts import TlsContexts
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -24,10 +26,10 @@ _CLOSED = "the channel is closed"
 class GrpcChannel:
     """One connection to one address; see `seams.Channel`."""
 
-    def __init__(self, address: str, check_process: Callable[[], None]) -> None:
+    def __init__(self, address: str, check_process: Callable[[], None], tls: TlsContexts | None) -> None:
         self._check_process = check_process
         self._closed = False
-        self._channel = grpc.aio.insecure_channel(address, options=CLIENT_OPTIONS)
+        self._channel = _dial(address, tls)
         self._unary: dict[str, grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]] = {}
 
     async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
@@ -36,7 +38,7 @@ class GrpcChannel:
         if callable_ is None:
             callable_ = self._unary[method.path] = self._channel.unary_unary(method.path)
         try:
-            data = await callable_(serialize(request), timeout=timeout_s)
+            data = await callable_(serialize(request), timeout=timeout_s, metadata=to_pairs(method.headers))
         except grpc.aio.AioRpcError as error:
             raise _rpc_error(error) from None
         except asyncio.CancelledError:
@@ -47,7 +49,8 @@ class GrpcChannel:
 
     def open(self, method: StreamMethod[Q, R]) -> GrpcClientStream[Q, R]:
         self._check_usable()
-        return GrpcClientStream(self._channel.stream_stream(method.path)(), method)
+        metadata = to_pairs(method.headers)
+        return GrpcClientStream(self._channel.stream_stream(method.path)(metadata=metadata), method)
 
     async def close(self) -> None:
         self._closed = True
@@ -128,6 +131,14 @@ class GrpcClientStream(Generic[Q, R]):
         if code is grpc.StatusCode.OK:
             return RpcError(Status.UNAVAILABLE, "the server has ended the stream")
         return RpcError(status_of(code), await self._call.details() or "")
+
+
+def _dial(address: str, tls: TlsContexts | None) -> grpc.aio.Channel:
+    if tls is None:
+        return grpc.aio.insecure_channel(address, options=CLIENT_OPTIONS)
+    loaded = tls.current()
+    credentials = grpc.ssl_channel_credentials(loaded.authorities, loaded.key, loaded.certificate)
+    return grpc.aio.secure_channel(address, credentials, options=CLIENT_OPTIONS)
 
 
 def _raw_write(call: grpc.aio.StreamStreamCall[Any, Any]) -> Callable[[bytes], Awaitable[None]]:

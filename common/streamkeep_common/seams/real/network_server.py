@@ -18,9 +18,12 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
+from streamkeep_common.seams.headers import from_pairs
 from streamkeep_common.seams.messages import parse, serialize
 from streamkeep_common.seams.network import (
     CallInfo,
+    Headers,
+    Listener,
     Pieces,
     RpcError,
     Service,
@@ -32,9 +35,11 @@ from streamkeep_common.seams.network import (
 )
 from streamkeep_common.seams.real.network_read import End, Reader
 from streamkeep_common.seams.real.network_tools import Reflection
-from streamkeep_common.seams.real.network_wire import SERVER_OPTIONS, code_of
+from streamkeep_common.seams.real.network_wire import SERVER_OPTIONS, TLS_SERVER_OPTIONS, code_of
 from streamkeep_common.seams.real.network_write import Writing
+from streamkeep_common.seams.real.tls_relay import TlsRelay
 from streamkeep_common.seams.tasks import start_task
+from streamkeep_common.seams.tls.accepting import ServerTls
 
 if TYPE_CHECKING:
     from streamkeep_common.seams.real.network_health import Health
@@ -57,15 +62,16 @@ cancels the handler of the latter up to some milliseconds later. Waiting tells t
 _logger = logging.getLogger(__name__)
 
 
-async def listen(address: str, services: Sequence[Service]) -> GrpcListener:
+async def listen(address: str, services: Sequence[Service], tls: ServerTls | None) -> Listener:
     """Serve on host:port (port 0 = any). OSError says why if the address cannot be had."""
     from streamkeep_common.seams.real.network_health import add_health
 
     host, _, port_text = address.rpartition(":")
     if not host or not port_text.isdecimal():
         raise OSError(errno.EINVAL, f"cannot listen on {address}: it is not host:port")
-    server = grpc.aio.server(options=SERVER_OPTIONS)
-    calls = _RunningCalls()
+    relay = None if tls is None else TlsRelay(tls)
+    server = grpc.aio.server(options=SERVER_OPTIONS if relay is None else TLS_SERVER_OPTIONS)
+    calls = _RunningCalls(CallInfo if relay is None else relay.caller)
     # A service may come in several parts; one that says itself whether it serves is a name for probes alone.
     names = list(dict.fromkeys(each.name for each in services if each.is_serving is None))
     server.add_generic_rpc_handlers(
@@ -73,12 +79,13 @@ async def listen(address: str, services: Sequence[Service]) -> GrpcListener:
     )
     health = await add_health(server, services)
     try:
-        port = server.add_insecure_port(address)
+        port = server.add_insecure_port(address if relay is None else relay.inner_address)
     except RuntimeError:
         await server.stop(None)
         raise _why_not(host, int(port_text)) from None
     await server.start()
-    return GrpcListener(f"{host}:{port}", server, calls, health)
+    listener = GrpcListener(f"{host}:{port}", server, calls, health)
+    return listener if relay is None else await relay.start(address, listener)
 
 
 class GrpcListener:
@@ -104,9 +111,14 @@ class GrpcListener:
 class _RunningCalls:
     """The tasks of handlers, so that stopping ends them with a status that tells clients to come again."""
 
-    def __init__(self) -> None:
+    def __init__(self, caller: Callable[[str, Headers], CallInfo]) -> None:
+        self._caller = caller
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._stopping = False
+
+    def info(self, context: Context) -> CallInfo:
+        """Raises RpcError."""
+        return self._caller(context.peer(), from_pairs(context.invocation_metadata() or ()))
 
     async def run(self, handler: Awaitable[Any], context: Context) -> Any:
         """What the handler returns; its failure becomes the call's status."""
@@ -141,8 +153,8 @@ class _RunningCalls:
 class GrpcServerStream(Generic[Q, R]):
     """See `seams.ServerStream`. Cancelling a `receive` is harmless; cancelling a `send` ends the stream."""
 
-    def __init__(self, context: Context, method: StreamMethod[Q, R]) -> None:
-        self.info = CallInfo(context.peer())
+    def __init__(self, context: Context, method: StreamMethod[Q, R], info: CallInfo) -> None:
+        self.info = info
         self._context = context
         self._request_type = method.request_type
         self._reader = Reader(self._read)
@@ -209,7 +221,7 @@ def _unary(
 ) -> Callable[[bytes, Context], Awaitable[bytes]]:
     async def answer(data: bytes, context: Context) -> bytes:
         request = parse(method.request_type, data, Status.INVALID_ARGUMENT)
-        return serialize(await handler(request, CallInfo(context.peer())))
+        return serialize(await handler(request, calls.info(context)))
 
     async def serve(data: bytes, context: Context) -> bytes:
         response: bytes = await calls.run(answer(data, context), context)
@@ -228,7 +240,10 @@ def _stream(
             await stream.settle()
 
     async def serve(_requests: Any, context: Context) -> None:
-        stream: GrpcServerStream[Any, Any] = GrpcServerStream(context, method)
+        try:
+            stream: GrpcServerStream[Any, Any] = GrpcServerStream(context, method, calls.info(context))
+        except RpcError as error:
+            await _abort(context, error.status, error.detail)
         try:
             await calls.run(talk(stream), context)
         finally:

@@ -62,6 +62,14 @@ SERVER_OPTIONS: Final[Options] = (
     ("grpc.http2.lookahead_bytes", STREAM_WINDOW_BYTES),
 )
 
+TLS_SERVER_OPTIONS: Final[Options] = (
+    *SERVER_OPTIONS,
+    # Compressed messages would get around the limit on what is read before authentication.
+    ("grpc.compression_enabled_algorithms_bitset", 1),
+    # Tokens with many claims exceed the default of 8 KiB.
+    ("grpc.max_metadata_size", 16 * 1024),
+)
+
 _NUMBERS: Final = {status.value: status for status in Status}
 _CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 

@@ -6,12 +6,15 @@ import asyncio
 import errno
 import os
 import socket
+from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_address
 from typing import Any, Final
 
 DEAD_AFTER_MS: Final = 10_000
 """How long the other side may leave unanswered what was sent."""
+BACKLOG: Final = 1_024
+"""So many may connect at one moment: after a failover all clients do."""
 
 _WILDCARDS: Final = {"0.0.0.0", "::"}  # noqa: S104 (an operator's choice, compared with)
 _OPTIONS: Final = {
@@ -60,6 +63,24 @@ async def resolve(host: str) -> list[str]:
     except ValueError:
         found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
         return [str(sockaddr[0]) for *_, sockaddr in found]
+
+
+async def accept_on(
+    address: str, protocol: Callable[[], asyncio.BaseProtocol]
+) -> tuple[str, list[asyncio.Server]]:
+    """Listen on host:port (port 0 = any). Returns the bound address, and the servers. Raises OSError."""
+    host, _, port = address.rpartition(":")
+    if not host or not port.isdecimal():
+        raise OSError(errno.EINVAL, f"cannot listen on {address}: it is not host:port")
+    try:
+        sockets = bound_sockets(host.strip("[]"), int(port))
+    except OSError as error:
+        raise OSError(error.errno, f"cannot listen on {address}: {error}") from None
+    except OverflowError:
+        raise OSError(errno.EINVAL, f"cannot listen on {address}: no such port") from None
+    loop = asyncio.get_running_loop()
+    servers = [await loop.create_server(protocol, sock=each, backlog=BACKLOG) for each in sockets]
+    return f"{host}:{sockets[0].getsockname()[1]}", servers
 
 
 def bound_sockets(host: str, port: int) -> list[socket.socket]:

@@ -8,12 +8,15 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
+from streamkeep_common.seams.headers import to_pairs
 from streamkeep_common.seams.messages import parse, serialize_in_pieces
 from streamkeep_common.seams.network import Pieces, RpcError, Status, StreamMethod, UnaryMethod
 from streamkeep_common.seams.tasks import start_task
 from streamkeep_common.seams.tcp.addresses import hang_up, resolve
 from streamkeep_common.seams.tcp.frames import Frame, FrameError, Kind
 from streamkeep_common.seams.tcp.stream import StreamEnd
+from streamkeep_common.seams.tls.contexts import TlsContexts
+from streamkeep_common.seams.tls.layer import TlsLayer
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -24,6 +27,8 @@ class Endpoint(NamedTuple):
 
     address: str
     listener_id: bytes = b""
+    tls: TlsContexts | None = None
+    accepts_headers: bool = True
 
 
 CONNECT_TIMEOUT_S: Final = 1.0
@@ -45,7 +50,8 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
         super().__init__()
         self._endpoint = endpoint
         self._greeting = asyncio.Event()
-        self._path = method.path.encode()
+        headers = to_pairs(method.headers) if endpoint.accepts_headers else ()
+        self._opening = "\n".join((method.path, *map(": ".join, headers))).encode()
         self._response_type = method.response_type
         self._on_end = on_end
         self._half_closed = False
@@ -93,7 +99,7 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
     async def _connect(self) -> None:
         try:
             await self._reach(self._endpoint.address)
-            self._write(Kind.OPEN, self._path)
+            self._write(Kind.OPEN, self._opening)
             async with asyncio.timeout(CONNECT_TIMEOUT_S):
                 await self._greeting.wait()
         except Exception as error:  # whatever it is: who waits for this stream must hear of it
@@ -107,12 +113,16 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
         for number, each in enumerate(found, start=1):
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                    await asyncio.get_running_loop().create_connection(lambda: self, each, int(port))
+                    await asyncio.get_running_loop().create_connection(self._protocol, each, int(port))
             except OSError:  # among them TimeoutError
                 if number == len(found):
                     raise
             else:
                 return
+
+    def _protocol(self) -> asyncio.BufferedProtocol:
+        tls, host = self._endpoint.tls, self._endpoint.address.rpartition(":")[0]
+        return self if tls is None else TlsLayer(self, tls.current().context, host.strip("[]"))
 
     async def _connected(self) -> None:
         """Return when the connection is made, or has failed. Cancelling this does not cancel that."""

@@ -28,7 +28,7 @@ class Kind(IntEnum):
     """What a frame means."""
 
     OPEN = 1
-    """First, from the client: the path of the method, in ASCII."""
+    """First, from the client: the path of the method, then a line `name: value` for each header. ASCII."""
     MESSAGE = 2
     HALF_CLOSE = 3
     """The client sends no more. Empty."""

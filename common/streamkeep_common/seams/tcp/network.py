@@ -11,6 +11,7 @@ from streamkeep_common.seams.calling import answer_of
 from streamkeep_common.seams.network import RpcError, Service, Status, StreamMethod, UnaryMethod
 from streamkeep_common.seams.tcp.client import Endpoint, TcpClientStream
 from streamkeep_common.seams.tcp.server import TcpListener
+from streamkeep_common.seams.tls.accepting import ServerTls
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -22,9 +23,11 @@ class TcpNetwork:
     def dial(self, address: str) -> TcpChannel:
         return TcpChannel(Endpoint(address))
 
-    async def serve(self, address: str, services: Sequence[Service]) -> TcpListener:
+    async def serve(
+        self, address: str, services: Sequence[Service], tls: ServerTls | None = None
+    ) -> TcpListener:
         listener = TcpListener(services)
-        await listener.start(address)
+        await listener.start(address, tls)
         return listener
 
 

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any, Final, Generic, TypeVar
 
 from google.protobuf.message import Message
 
+from streamkeep_common.seams.headers import from_pairs
 from streamkeep_common.seams.messages import parse, serialize_in_pieces
 from streamkeep_common.seams.network import CallInfo, Pieces, RpcError, Service, Status
 from streamkeep_common.seams.serving import Calls
-from streamkeep_common.seams.tcp.addresses import bound_sockets
+from streamkeep_common.seams.tcp.addresses import accept_on
 from streamkeep_common.seams.tcp.frames import Frame, FrameError, Kind
 from streamkeep_common.seams.tcp.stream import StreamEnd
+from streamkeep_common.seams.tls.accepting import ServerTls
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -29,8 +31,6 @@ the client sends would be answered by a reset, and what it has not read yet coul
 LAST_FAREWELL_S: Final = 0.2
 """As FAREWELL_S, when the server stops."""
 MAX_PATH_BYTES: Final = 200
-BACKLOG: Final = 1_024
-"""So many may connect at one moment: after a failover all clients do."""
 MAX_DETAIL_CHARACTERS: Final = 1_000
 
 _logger = logging.getLogger(__name__)
@@ -96,7 +96,8 @@ class TcpServerStream(StreamEnd, Generic[Q, R]):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         peer = transport.get_extra_info("peername")  # None if it has gone already
-        self.info = CallInfo(f"{peer[0]}:{peer[1]}" if peer else "")
+        connection = transport.get_extra_info("connection")
+        self.info = CallInfo(f"{peer[0]}:{peer[1]}" if peer else "", connection=connection)
         self.drop_after(OPENING_S)
         self._write(Kind.GREETING, self._listener.id)
         self._listener.connected(self)
@@ -123,13 +124,16 @@ class TcpServerStream(StreamEnd, Generic[Q, R]):
             self.drop_after(FAREWELL_S)
 
     def _open(self, frame: Frame) -> None:
-        if frame.kind is not Kind.OPEN or len(frame.payload) > MAX_PATH_BYTES:
+        opening = frame.payload if frame.kind is Kind.OPEN else b""
+        path, *headers = opening.decode("ascii", errors="replace").split("\n")
+        if not path or len(path) > MAX_PATH_BYTES:
             raise FrameError("a client first says which method it means")
         if self._listener.is_stopping:
             raise FrameError("the server is stopping")
         self._is_open = True
         self._keep()
-        self._listener.accept(frame.payload.decode("ascii", errors="replace"), self)
+        self.info = replace(self.info, headers=from_pairs(line.partition(": ")[::2] for line in headers))
+        self._listener.accept(path, self)
 
     def _lose(self, reason: str) -> None:
         assert self._transport is not None, "asyncio makes the connection before anything else"
@@ -158,22 +162,13 @@ class TcpListener:
         self._servers: list[asyncio.Server] = []
         self.is_stopping = False
 
-    async def start(self, address: str) -> None:
+    async def start(self, address: str, tls: ServerTls | None) -> None:
         """Listen on host:port (port 0 = any). Raises OSError."""
-        host, _, port = address.rpartition(":")
-        if not host or not port.isdecimal():
-            raise OSError(errno.EINVAL, f"cannot listen on {address}: it is not host:port")
-        try:
-            sockets = bound_sockets(host.strip("[]"), int(port))
-        except OSError as error:
-            raise OSError(error.errno, f"cannot listen on {address}: {error}") from None
-        except OverflowError:
-            raise OSError(errno.EINVAL, f"cannot listen on {address}: no such port") from None
-        loop = asyncio.get_running_loop()
-        for each in sockets:
-            server = await loop.create_server(lambda: TcpServerStream(self), sock=each, backlog=BACKLOG)
-            self._servers.append(server)
-        self.address = f"{host}:{sockets[0].getsockname()[1]}"
+
+        def accept() -> asyncio.BufferedProtocol:
+            return TcpServerStream(self) if tls is None else tls.accept(TcpServerStream(self))
+
+        self.address, self._servers = await accept_on(address, accept)
 
     async def stop(self, grace_s: float) -> None:
         self.is_stopping = True

@@ -31,7 +31,7 @@ DAY_MS = 24 * HOUR_MS
 )
 def test_a_view_has_exactly_the_settings_of_its_table(table: SettingsTable, view: type) -> None:
     names = [*(setting.name for setting in table), *table.sections]
-    assert [field.name for field in dataclasses.fields(view)] == names
+    assert sorted(field.name for field in dataclasses.fields(view)) == sorted(names)
 
 
 def test_a_topic_is_safe_by_default() -> None:

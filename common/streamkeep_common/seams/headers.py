@@ -1,0 +1,28 @@
+"""The headers of a call as names and ASCII values, which is how both wires carry them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+from urllib.parse import quote, unquote
+
+from streamkeep_common.seams.network import NO_HEADERS, Headers
+
+AUTHORIZATION: Final = "authorization"
+CLIENT_ID: Final = "streamkeep-client-id"
+MAX_CLIENT_ID_CHARACTERS: Final = 255
+
+
+def to_pairs(headers: Headers) -> tuple[tuple[str, str], ...]:
+    if headers is NO_HEADERS:
+        return ()
+    client_id = quote(headers.client_id[:MAX_CLIENT_ID_CHARACTERS], errors="replace")
+    return tuple(pair for pair in ((AUTHORIZATION, headers.authorization), (CLIENT_ID, client_id)) if pair[1])
+
+
+def from_pairs(pairs: Iterable[tuple[str, str | bytes]]) -> Headers:
+    """Other names are ignored."""
+    known = {name: str(value) for name, value in pairs if name in (AUTHORIZATION, CLIENT_ID)}
+    if not known:
+        return NO_HEADERS
+    return Headers(known.get(AUTHORIZATION, ""), unquote(known.get(CLIENT_ID, ""))[:MAX_CLIENT_ID_CHARACTERS])

@@ -1,0 +1,154 @@
+"""Ends TLS in front of a gRPC server, and relays the bytes to it through an abstract Unix socket.
+
+gRPC's own TLS server cannot ask for an optional client certificate, limit or close one connection, or share a
+port with plaintext. Each relayed connection has a random socket name, by which a call finds the connection
+that it came on. A local process that connects to the Unix socket itself has no such name, and is refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import secrets
+import socket
+from typing import Final, cast
+
+from streamkeep_common.limits import KIB
+from streamkeep_common.seams.network import CallInfo, Headers, Listener, RpcError, Status
+from streamkeep_common.seams.tasks import start_task
+from streamkeep_common.seams.tcp.addresses import accept_on, notice_dead_peer
+from streamkeep_common.seams.tls.accepting import AcceptedConnection, ServerTls
+
+_SCHEME: Final = "unix-abstract:"
+_TLS_RECORD_BYTES: Final = 16 * KIB
+
+_logger = logging.getLogger(__name__)
+
+
+class TlsRelay:
+    """See `seams.Listener`. The gRPC server listens on `inner_address`."""
+
+    def __init__(self, tls: ServerTls) -> None:
+        self.address = ""
+        self.inner_address = _random_address()
+        self.clients: dict[str, _Client] = {}
+        """By the address that gRPC sees."""
+        self.buffer = memoryview(bytearray(_TLS_RECORD_BYTES))
+        self._tls = tls
+        self._servers: list[asyncio.Server] = []
+
+    async def start(self, address: str, inner: Listener) -> Listener:
+        """Listen on host:port, and take over the running gRPC server. Raises OSError."""
+        self._inner = inner
+        try:
+            self.address, self._servers = await accept_on(address, lambda: self._tls.accept(_Client(self)))
+        except OSError:
+            await inner.stop(0)
+            raise
+        return self
+
+    def caller(self, peer: str, headers: Headers) -> CallInfo:
+        """Who is behind the peer that gRPC sees. Raises RpcError if it is not a relayed connection."""
+        client = self.clients.get(peer)
+        if client is None:
+            raise RpcError(Status.UNAVAILABLE, "the call did not come on an open connection of the listener")
+        return CallInfo(client.connection.peer, headers, client.connection)
+
+    async def stop(self, grace_s: float) -> None:
+        for server in self._servers:
+            server.close()
+        await self._inner.stop(grace_s)
+        while self.clients:
+            clients = list(self.clients.values())
+            for client in clients:
+                client.connection.close()
+            await asyncio.wait([client.relaying for client in clients])
+
+
+class _Client(asyncio.BufferedProtocol):
+    """The side of a relayed connection that faces the client."""
+
+    def __init__(self, relay: TlsRelay) -> None:
+        self._relay = relay
+        self._address = _random_address()
+        self._grpc: asyncio.Transport | None = None
+        self._early = bytearray()
+        self._is_lost = asyncio.Event()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.connection = cast(AcceptedConnection, transport)
+        notice_dead_peer(transport.get_extra_info("socket"))
+        self._relay.clients[self._address] = self
+        self.relaying = start_task(self._run())
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 (asyncio's signature)
+        return self._relay.buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        data = bytes(self._relay.buffer[:nbytes])
+        if self._grpc is None:
+            self._early += data
+        elif not self._grpc.is_closing():
+            self._grpc.write(data)
+
+    def pause_writing(self) -> None:
+        if self._grpc is not None and not self._grpc.is_closing():
+            self._grpc.pause_reading()
+
+    def resume_writing(self) -> None:
+        if self._grpc is not None and not self._grpc.is_closing():
+            self._grpc.resume_reading()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 (asyncio's signature)
+        self._is_lost.set()
+
+    async def _run(self) -> None:
+        """`named` stays open for as long as its name stands for this client, so nobody else can take it."""
+        try:
+            with socket.socket(socket.AF_UNIX) as named:
+                await self._connect(named)
+                await self._is_lost.wait()
+        except OSError as error:
+            _logger.warning("the connection from %s was dropped: %s", self.connection.peer, error)
+        finally:
+            del self._relay.clients[self._address]
+            self.connection.abort()
+            if self._grpc is not None:
+                self._grpc.close()
+
+    async def _connect(self, named: socket.socket) -> None:
+        named.setblocking(False)
+        named.bind(_socket_name(self._address))
+        named.connect(_socket_name(self._relay.inner_address))
+        loop = asyncio.get_running_loop()
+        self._grpc, _ = await loop.create_unix_connection(lambda: _Grpc(self.connection), sock=named.dup())
+        if not self._grpc.is_closing():
+            self._grpc.write(bytes(self._early))
+        self._early.clear()
+
+
+class _Grpc(asyncio.Protocol):
+    """The side that faces the gRPC server."""
+
+    def __init__(self, connection: AcceptedConnection) -> None:
+        self._connection = connection
+
+    def data_received(self, data: bytes) -> None:
+        self._connection.write(data)
+
+    def pause_writing(self) -> None:
+        self._connection.pause_reading()
+
+    def resume_writing(self) -> None:
+        self._connection.resume_reading()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 (asyncio's signature)
+        self._connection.close_when_sent()
+
+
+def _random_address() -> str:
+    return f"{_SCHEME}streamkeep-{secrets.token_hex(16)}"
+
+
+def _socket_name(address: str) -> str:
+    return "\0" + address.removeprefix(_SCHEME)

@@ -1,0 +1,1 @@
+"""TLS under both wires."""

@@ -1,0 +1,183 @@
+"""The server's side of a connection to a TLS listener, with the limits that hold until it authenticates.
+
+Plaintext is let through and marked as such. Authentication then refuses it in words that the client can read,
+or admits it during a migration; Kubernetes' gRPC probes, which have no TLS, reach the health service.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final, cast
+
+from streamkeep_common.limits import KIB
+from streamkeep_common.seams.tls.contexts import TlsContexts
+from streamkeep_common.seams.tls.layer import TlsLayer
+
+AUTHENTICATION_S: Final = 10.0
+"""A connection is closed after this unless a call on it has authenticated."""
+UNAUTHENTICATED_BYTES: Final = 64 * KIB
+"""No more is read until then. Credentials come first, so a large first request only has to wait."""
+OVER_LIMIT_S: Final = 1.0
+"""What is left of AUTHENTICATION_S once that much was read."""
+LINGER_S: Final = 0.2
+"""Closing at once could reset the connection before the client has read why."""
+
+_CLIENT_HELLO: Final = re.compile(b"\x16\x03[\x01-\x04]")
+_SNIFFED_BYTES: Final = 3
+
+
+@dataclass(frozen=True, slots=True)
+class ServerTls:
+    """What a listener needs for TLS. `on_refused` is given the peer and the reason of a failed handshake."""
+
+    contexts: TlsContexts
+    on_refused: Callable[[str, str], None]
+
+    def accept(self, inner: asyncio.BufferedProtocol) -> AcceptedConnection:
+        return AcceptedConnection(inner, self)
+
+
+class AcceptedConnection(TlsLayer):
+    """See `seams.Connection`. The inner protocol finds it as its transport's extra info "connection"."""
+
+    def __init__(self, inner: asyncio.BufferedProtocol, tls: ServerTls) -> None:
+        super().__init__(inner, tls.contexts.current().context, None)
+        self.peer = ""
+        self.is_tls = True
+        self.certificate: bytes | None = None
+        self._on_refused = tls.on_refused
+        self._first_bytes: bytes | None = b""
+        """None once they have shown whether the client speaks TLS."""
+        self._allowance: int | None = UNAUTHENTICATED_BYTES
+        """None once admitted."""
+        self._is_paused = False
+        self._deadlines: list[asyncio.TimerHandle] = []
+        self._on_close: list[Callable[[], None]] | None = []
+
+    # --- seams.Connection ---
+
+    def admit(self) -> None:
+        if self._allowance is not None:
+            self._allowance = None
+            self._cancel_deadlines()
+            self._regulate_reading()
+
+    def on_close(self, callback: Callable[[], None]) -> None:
+        if self._on_close is None:
+            callback()
+        else:
+            self._on_close.append(callback)
+
+    def close(self) -> None:
+        asyncio.get_running_loop().call_later(LINGER_S, self.abort)
+
+    # --- the socket's protocol ---
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        peer = transport.get_extra_info("peername")  # None if it has gone already
+        self.peer = f"{peer[0]}:{peer[1]}" if peer else ""
+        self._abort_unless_admitted(AUTHENTICATION_S)
+        super().connection_made(transport)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return super().get_buffer(sizehint)[: self._allowance]
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._cancel_deadlines()
+        super().connection_lost(exc)
+        callbacks, self._on_close = self._on_close or [], None
+        for callback in callbacks:
+            callback()
+
+    # --- the inner protocol's transport ---
+
+    def write(self, data: bytes) -> None:
+        if self.is_tls:
+            super().write(data)
+        elif not self.is_closing():
+            self._socket.write(data)
+
+    def get_extra_info(self, name: str) -> Any:
+        return self if name == "connection" else super().get_extra_info(name)
+
+    def pause_reading(self) -> None:
+        self._is_paused = True
+        self._regulate_reading()
+
+    def resume_reading(self) -> None:
+        self._is_paused = False
+        self._regulate_reading()
+
+    def abort(self) -> None:
+        if self._on_close is not None:
+            super().abort()
+
+    def close_when_sent(self) -> None:
+        self._socket.close()
+
+    # --- receiving ---
+
+    def _received(self, data: memoryview) -> None:
+        self._charge(len(data))
+        if self._first_bytes is not None:
+            data = self._sniff(self._first_bytes + data)
+        if self.is_tls:
+            self._decrypt(data)
+        else:
+            self._pass_on(data)
+
+    def _sniff(self, first: bytes) -> memoryview:
+        """Returns the bytes to go on with; none while there are too few to tell."""
+        if len(first) < _SNIFFED_BYTES:
+            self._first_bytes = first
+            return memoryview(b"")
+        self._first_bytes = None
+        self.is_tls = _CLIENT_HELLO.match(first) is not None
+        if not self.is_tls:
+            self._established()
+        return memoryview(first)
+
+    def _pass_on(self, data: memoryview) -> None:
+        while data and not self.is_closing():
+            buffer = cast(memoryview, self._inner.get_buffer(-1))
+            count = min(len(buffer), len(data))
+            buffer[:count], data = data[:count], data[count:]
+            self._inner.buffer_updated(count)
+
+    def _established(self) -> None:
+        if self.is_tls:
+            self.certificate = self._tls.getpeercert(binary_form=True)
+        super()._established()
+
+    def _failed(self, error: ssl.SSLError) -> None:
+        self.close()
+        reason = getattr(error, "verify_message", None) or str(error.reason).replace("_", " ").lower()
+        self._on_refused(self.peer, f"TLS failed: {reason}")
+
+    # --- limits ---
+
+    def _charge(self, count: int) -> None:
+        if self._allowance is not None:
+            self._allowance -= count
+            if self._allowance == 0:
+                self._abort_unless_admitted(OVER_LIMIT_S)
+                self._regulate_reading()
+
+    def _regulate_reading(self) -> None:
+        if self._socket.is_closing():
+            return
+        if self._is_paused or self._allowance == 0:
+            self._socket.pause_reading()
+        else:
+            self._socket.resume_reading()
+
+    def _abort_unless_admitted(self, delay_s: float) -> None:
+        self._deadlines.append(asyncio.get_running_loop().call_later(delay_s, self.abort))
+
+    def _cancel_deadlines(self) -> None:
+        while self._deadlines:
+            self._deadlines.pop().cancel()

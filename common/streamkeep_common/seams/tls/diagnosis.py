@@ -1,0 +1,73 @@
+"""Finds out why TLS to a server fails. gRPC reports every such failure like a server that is down."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from typing import Final, cast
+
+from streamkeep_common.seams.tls.layer import TlsLayer
+
+TIMEOUT_S: Final = 1.0
+
+_HTTP2_PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+_OTHER_AUTHORITY: Final = "does not trust the authority that signed this client's certificate"
+_NO_TLS: Final = "does not speak TLS, and this client never falls back to plaintext"
+_CAUSES: Final = {
+    "WRONG_VERSION_NUMBER": _NO_TLS,
+    "RECORD_LAYER_FAILURE": _NO_TLS,
+    "ALERT_CERTIFICATE_REQUIRED": "requires a client certificate",
+    "ALERT_CERTIFICATE_EXPIRED": "refuses this client's certificate, which has expired",
+    "ALERT_UNKNOWN_CA": _OTHER_AUTHORITY,
+    "ALERT_DECRYPT_ERROR": _OTHER_AUTHORITY,
+    "ALERT_UNSUPPORTED_CERTIFICATE": "refuses this client's certificate, which lacks the usage clientAuth",
+    "ALERT_BAD_CERTIFICATE": "refuses this client's certificate, which is malformed or not valid yet",
+}
+"""By the end of OpenSSL's name for the error."""
+
+
+async def diagnose(address: str, context: ssl.SSLContext) -> str:
+    """Why a handshake fails; empty if it works, or if the server cannot be reached."""
+    host, _, port = address.rpartition(":")
+    host = host.strip("[]")
+    probe, loop = _Probe(), asyncio.get_running_loop()
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            transport, _ = await loop.create_connection(
+                lambda: TlsLayer(probe, context, host), host, int(port)
+            )
+            try:
+                await probe.is_over.wait()
+            finally:
+                transport.close()
+    except OSError:
+        return ""
+    return _cause(address, probe.failure) if isinstance(probe.failure, ssl.SSLError) else ""
+
+
+def _cause(address: str, error: ssl.SSLError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"the certificate of {address} is not trusted: {error.verify_message}"
+    known = (cause for name, cause in _CAUSES.items() if str(error.reason).endswith(name))
+    return f"{address} {next(known, f'failed the TLS handshake: {error.reason}')}"
+
+
+class _Probe(asyncio.BufferedProtocol):
+    """Waits for the server's first byte: TLS 1.3 refuses a client certificate only after the handshake."""
+
+    def __init__(self) -> None:
+        self.is_over = asyncio.Event()
+        self.failure: Exception | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        cast(asyncio.Transport, transport).write(_HTTP2_PREFACE)
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 (asyncio's signature)
+        return memoryview(bytearray(256))
+
+    def buffer_updated(self, nbytes: int) -> None:  # noqa: ARG002 (asyncio's signature)
+        self.is_over.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.failure = exc
+        self.is_over.set()

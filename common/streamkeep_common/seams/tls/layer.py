@@ -1,0 +1,134 @@
+"""TLS between a socket and a protocol: a protocol to the first, a transport to the second.
+
+asyncio's own layer cannot share a port with plaintext, drops the alert that tells a client why its handshake
+failed, and keeps a 256 KiB buffer for each connection.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import threading
+from contextlib import suppress
+from typing import Any, Final, cast
+
+from streamkeep_common.limits import KIB
+
+CHUNK_BYTES: Final = 256 * KIB
+"""Read or encrypted at a time. OpenSSL's buffers keep the largest size that they have had."""
+
+
+class _Scratch(threading.local):
+    """Received bytes are passed on at once, so all connections of an event loop can share one buffer."""
+
+    def __init__(self) -> None:
+        self.buffer = memoryview(bytearray(CHUNK_BYTES))
+
+
+_scratch = _Scratch()
+
+
+class TlsLayer(asyncio.BufferedProtocol):
+    """The client's side if `host` is given. What `inner` writes during the handshake is sent after it."""
+
+    def __init__(self, inner: asyncio.BufferedProtocol, context: ssl.SSLContext, host: str | None) -> None:
+        self._inner = inner
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, host is None, host)
+        self._early_writes: list[bytes] | None = []
+        """None after the handshake."""
+        self._failure: ssl.SSLError | None = None
+
+    # --- the socket's protocol ---
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._socket = cast(asyncio.Transport, transport)
+        with suppress(OSError):  # the peer has gone already, which the transport notices
+            transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._inner.connection_made(cast(asyncio.Transport, self))
+        self._decrypt(b"")
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 (asyncio's signature)
+        return _scratch.buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._received(_scratch.buffer[:nbytes])
+
+    def pause_writing(self) -> None:
+        self._inner.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._inner.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._inner.connection_lost(self._failure or exc)
+
+    # --- the inner protocol's transport ---
+
+    def write(self, data: bytes) -> None:
+        if self._early_writes is not None:
+            self._early_writes.append(data)
+            return
+        rest = memoryview(data)
+        while rest and not self.is_closing():
+            rest = rest[self._tls.write(rest[:CHUNK_BYTES]) :]
+            self._socket.write(self._outgoing.read())
+
+    def get_extra_info(self, name: str) -> Any:
+        return self._socket.get_extra_info(name)
+
+    def is_closing(self) -> bool:
+        return self._failure is not None or self._socket.is_closing()
+
+    def pause_reading(self) -> None:
+        """The rest of the chunk that was read is still delivered."""
+        self._socket.pause_reading()
+
+    def resume_reading(self) -> None:
+        self._socket.resume_reading()
+
+    def abort(self) -> None:
+        """Both wires mark their own ends, so neither needs TLS's close_notify to detect truncation."""
+        self._socket.abort()
+
+    # --- TLS ---
+
+    def _received(self, data: memoryview) -> None:
+        self._decrypt(data)
+
+    def _decrypt(self, data: bytes | memoryview) -> None:
+        if self._failure is not None:
+            return
+        self._incoming.write(data)
+        try:
+            if self._early_writes is not None:
+                self._tls.do_handshake()
+                self._established()
+            self._deliver()
+        except ssl.SSLWantReadError:
+            self._flush()
+        except ssl.SSLError as error:
+            self._flush()
+            self._failure = error
+            self._failed(error)
+
+    def _established(self) -> None:
+        early, self._early_writes = self._early_writes or [], None
+        self.write(b"".join(early))
+
+    def _deliver(self) -> None:
+        """Until TLS needs more bytes, which it says by SSLWantReadError."""
+        inner, read = self._inner, cast(Any, self._tls.read)  # given a buffer, it returns a count
+        while not self._socket.is_closing():
+            if count := read(CHUNK_BYTES, inner.get_buffer(-1)):
+                inner.buffer_updated(count)
+            else:
+                self._socket.close()
+
+    def _flush(self) -> None:
+        if self._outgoing.pending and not self._socket.is_closing():
+            self._socket.write(self._outgoing.read())
+
+    def _failed(self, _error: ssl.SSLError) -> None:
+        self._socket.close()

@@ -1,0 +1,1 @@
+"""Authentication: who a caller is. Layers around the network seam, the same for both wires."""

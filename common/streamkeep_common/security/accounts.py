@@ -1,0 +1,37 @@
+"""What authentication needs from the server that it runs in."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from streamkeep_common.image import ScramVerifier
+from streamkeep_common.seams import CallInfo
+
+
+class Accounts(Protocol):
+    """The cluster's users, and the audit log."""
+
+    @property
+    def is_loaded(self) -> bool:
+        """False while a starting server may not know all users yet."""
+        ...
+
+    def verifier(self, user: str) -> ScramVerifier | None:
+        """None if there is no such user."""
+        ...
+
+    def refused(self, info: CallInfo, path: str, user: str, reason: str) -> None:
+        """Record a refused call. `path` is empty for a TLS handshake; `user` is the claimed name, if any."""
+        ...
+
+
+class NoAccounts:
+    """For a server without users or an audit log."""
+
+    is_loaded = True
+
+    def verifier(self, user: str) -> ScramVerifier | None:  # noqa: ARG002
+        return None
+
+    def refused(self, info: CallInfo, path: str, user: str, reason: str) -> None:
+        """The server's own log has it."""

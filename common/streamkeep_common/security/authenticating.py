@@ -1,0 +1,108 @@
+"""A network layer that logs in, and puts the client's credentials and id on every call."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from streamkeep_common.seams import (
+    Channel,
+    ClientStream,
+    Headers,
+    RpcError,
+    Status,
+    StreamMethod,
+    UnaryMethod,
+)
+from streamkeep_common.seams.network import Q, R
+from streamkeep_common.seams.opening import Openings
+from streamkeep_common.security.layers import ExplainedStream
+from streamkeep_common.security.login import Login
+
+
+class NamedChannel:
+    """See `seams.Channel`. Adds the client id."""
+
+    def __init__(self, inner: Channel, client_id: str) -> None:
+        self._inner = inner
+        self._client_id = client_id
+
+    async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
+        headers = replace(method.headers, client_id=self._client_id)
+        return await self._inner.call(replace(method, headers=headers), request, timeout_s=timeout_s)
+
+    def open(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
+        return self._inner.open(replace(method, headers=replace(method.headers, client_id=self._client_id)))
+
+    async def close(self) -> None:
+        await self._inner.close()
+
+
+class AuthenticatingChannel:
+    """See `seams.Channel`. Only a refused login is final.
+
+    A header that was accepted once may expire, or be unknown to a restarted server. A call is then repeated
+    after a new login; a stream ends with UNAVAILABLE, upon which its owner opens another.
+    """
+
+    def __init__(self, inner: Channel, login: Login) -> None:
+        self._inner = inner
+        self._login = login
+        self._headers: Headers | None = None
+        self._logging_in = asyncio.Lock()
+        self._failure: RpcError | None = None
+        self._openings = Openings()
+
+    async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self._call(method, request, timeout_s)
+        except TimeoutError:
+            raise RpcError(Status.DEADLINE_EXCEEDED, f"no answer within {timeout_s} s") from None
+
+    def open(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
+        return self._openings.start(self._open(method))
+
+    async def close(self) -> None:
+        self._openings.cancel()
+        await self._inner.close()
+
+    async def _call(self, method: UnaryMethod[Q, R], request: Q, timeout_s: float) -> R:
+        headers = await self._logged_in()
+        try:
+            return await self._inner.call(replace(method, headers=headers), request, timeout_s=timeout_s)
+        except RpcError as error:
+            self._forget(headers, error)
+            if error.status is not Status.UNAUTHENTICATED:
+                raise
+        headers = await self._logged_in()
+        return await self._inner.call(replace(method, headers=headers), request, timeout_s=timeout_s)
+
+    async def _open(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
+        headers = await self._logged_in()
+
+        async def explain(error: RpcError) -> RpcError:
+            self._forget(headers, error)
+            is_refused = error.status is Status.UNAUTHENTICATED
+            return RpcError(Status.UNAVAILABLE, error.detail) if is_refused else error
+
+        return ExplainedStream(self._inner.open(replace(method, headers=headers)), explain)
+
+    def _forget(self, headers: Headers, error: RpcError) -> None:
+        if self._headers is headers and error.status in (Status.UNAUTHENTICATED, Status.UNAVAILABLE):
+            self._headers = None
+
+    async def _logged_in(self) -> Headers:
+        """Callers that wait for the same login share its outcome."""
+        earlier = self._failure
+        async with self._logging_in:
+            if self._headers is not None:
+                return self._headers
+            if self._failure is not None and self._failure is not earlier:
+                raise RpcError(self._failure.status, self._failure.detail)
+            try:
+                self._headers = Headers(await self._login(self._inner))
+            except RpcError as error:
+                self._failure = error
+                raise
+            return self._headers

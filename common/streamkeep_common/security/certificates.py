@@ -1,0 +1,54 @@
+"""The principal and the lifetime of a client certificate that TLS has verified."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Any, Final
+
+from cryptography import x509
+
+from streamkeep_common.security.identity import Identity, RefusedError, principal_of
+
+_CACHED: Final = 1_024
+_ALTERNATIVE_NAMES: Final[dict[str, Any]] = {
+    "dns": x509.DNSName,
+    "uri": x509.UniformResourceIdentifier,
+    "email": x509.RFC822Name,
+}
+
+
+@lru_cache(_CACHED)
+def expiry_ms(der: bytes) -> float:
+    """Raises RefusedError."""
+    return _parse(der).not_valid_after_utc.timestamp() * 1_000
+
+
+@lru_cache(_CACHED)
+def identify(der: bytes, rule: str) -> Identity:
+    """`rule` is the setting `certificate_principal`. Raises RefusedError if it yields no name."""
+    field, _, pattern = rule.partition(":")
+    for value in _values(_parse(der), field):
+        if match := re.fullmatch(pattern or ".*", value):
+            name = match[1] if match.re.groups else value
+            return Identity(principal_of(name or ""), "certificate", expiry_ms(der))
+    raise RefusedError(f"the client certificate has no {field} that fits the setting certificate_principal")
+
+
+def _parse(der: bytes) -> x509.Certificate:
+    try:
+        return x509.load_der_x509_certificate(der)
+    except (ValueError, x509.InvalidVersion):
+        raise RefusedError("the client certificate is malformed") from None
+
+
+def _values(certificate: x509.Certificate, field: str) -> list[str]:
+    if field == "subject":
+        return [certificate.subject.rfc4514_string()]
+    if field == "cn":
+        return [str(each.value) for each in certificate.subject.get_attributes_for_oid(x509.OID_COMMON_NAME)]
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return []
+    return [str(each) for each in names.get_values_for_type(_ALTERNATIVE_NAMES[field])]

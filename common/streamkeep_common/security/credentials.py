@@ -1,0 +1,88 @@
+"""A client's password or token. Neither shows in a repr or an error."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+from collections.abc import Awaitable, Callable
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Final
+
+MAX_SECRET_CHARACTERS: Final = 12_000
+"""A token must fit into the first frame of a record connection."""
+
+_BEARER_TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/-]+=*")
+
+
+@dataclass(frozen=True, slots=True)
+class Password:
+    """Log in as `user` by SCRAM-SHA-256, which never sends the password itself.
+
+    Give either `password` or `file`. A file is read at each login, so it may change while the program runs.
+    """
+
+    user: str
+    password: str | None = field(default=None, repr=False)
+    _: KW_ONLY
+    file: str | os.PathLike[str] | None = None
+
+    def __post_init__(self) -> None:
+        if not self.user:
+            raise ValueError("the user name is empty")
+        if bool(self.password) == bool(self.file):
+            raise ValueError(f"give either a password or a password file for user {self.user!r}")
+
+    def read(self) -> str:
+        """The current password. Raises ValueError if the file cannot be used."""
+        return self.password or _read_secret(self.file, "password")
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """A bearer token (JWT) of an OpenID provider.
+
+    Give the token, a function or coroutine function that returns a current one, or a `file` such as a
+    Kubernetes service account token. Function and file are asked again when a server refuses the last token.
+    """
+
+    token: str | Callable[[], str | Awaitable[str]] | None = field(default=None, repr=False)
+    _: KW_ONLY
+    file: str | os.PathLike[str] | None = None
+
+    def __post_init__(self) -> None:
+        if bool(self.token) == bool(self.file):
+            raise ValueError("give either a token or a token file")
+
+    async def read(self) -> str:
+        """The current token. Raises ValueError if it is unusable, and whatever the function raises."""
+        found = self.token() if callable(self.token) else self.token or _read_secret(self.file, "token")
+        return _checked_token(await found if inspect.isawaitable(found) else found)
+
+
+Credentials = Password | Token
+
+
+def read_token_file(path: str) -> str:
+    """Raises ValueError."""
+    return _checked_token(_read_secret(path, "token"))
+
+
+def _checked_token(text: str) -> str:
+    if len(text) > MAX_SECRET_CHARACTERS or not _BEARER_TOKEN.fullmatch(text.strip()):
+        raise ValueError(f"the token is not a JWT of at most {MAX_SECRET_CHARACTERS} characters")
+    return text.strip()
+
+
+def _read_secret(path: str | os.PathLike[str] | None, kind: str) -> str:
+    assert path is not None, "checked on construction"
+    try:
+        with open(path, encoding="utf-8") as file:
+            text = file.read(MAX_SECRET_CHARACTERS + 1).rstrip("\r\n")
+    except OSError as error:
+        raise ValueError(f"cannot read the {kind} file {path}: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise ValueError(f"the {kind} file {path} is not UTF-8 text") from None
+    if not 0 < len(text) <= MAX_SECRET_CHARACTERS:
+        raise ValueError(f"the {kind} file {path} must hold 1 to {MAX_SECRET_CHARACTERS} characters")
+    return text

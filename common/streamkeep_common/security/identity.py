@@ -1,0 +1,44 @@
+"""The result of authentication."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+MAX_NAME_CHARACTERS: Final = 500
+
+_RESERVED: Final = ("ANONYMOUS", "*")
+
+
+class RefusedError(Exception):
+    """The reason goes to the caller and into logs, so it never quotes credentials."""
+
+    def __init__(self, reason: str, user: str = "") -> None:
+        super().__init__(reason)
+        self.user = user
+
+
+@dataclass(frozen=True, slots=True)
+class Identity:
+    """Who a caller is, and for how long. `revocation` returns why it no longer holds, or an empty text."""
+
+    principal: str
+    mechanism: str
+    expires_ms: float = math.inf
+    revocation: Callable[[], str] = str
+
+    def lapse(self, now_ms: int) -> str:
+        """Why it is no longer valid; empty while it is."""
+        if now_ms >= self.expires_ms:
+            return f"the {self.mechanism} credentials of {self.principal} have expired"
+        return self.revocation()
+
+
+def principal_of(name: str) -> str:
+    """Raises RefusedError for a name that ACLs could not tell from another."""
+    is_plain = name.isprintable() and name == name.strip() and 0 < len(name) <= MAX_NAME_CHARACTERS
+    if not is_plain or name in _RESERVED:
+        raise RefusedError(f"{name[:80]!r} cannot be the name of a principal")
+    return f"User:{name}"

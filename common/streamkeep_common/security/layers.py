@@ -1,0 +1,47 @@
+"""What the layers on the calling side are made of."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Generic
+
+from streamkeep_common.seams import Channel, ClientStream, Network, Pieces, RpcError
+from streamkeep_common.seams.network import Q, R
+
+
+class WrappedChannels:
+    """See `seams.Network`. Serves as `inner` does, and passes each of its channels through `wrap`."""
+
+    def __init__(self, inner: Network, wrap: Callable[[Channel], Channel]) -> None:
+        self.serve = inner.serve
+        self._inner = inner
+        self._wrap = wrap
+
+    def dial(self, address: str) -> Channel:
+        return self._wrap(self._inner.dial(address))
+
+
+class ExplainedStream(Generic[Q, R]):
+    """See `seams.ClientStream`. Raises what `explain` makes of each error."""
+
+    def __init__(self, inner: ClientStream[Q, R], explain: Callable[[RpcError], Awaitable[RpcError]]) -> None:
+        self.half_close = inner.half_close
+        self.cancel = inner.cancel
+        self._inner = inner
+        self._explain = explain
+
+    @property
+    def received_bytes(self) -> int:
+        return self._inner.received_bytes
+
+    async def send(self, message: Q | bytes | Pieces) -> None:
+        try:
+            await self._inner.send(message)
+        except RpcError as error:
+            raise await self._explain(error) from None
+
+    async def receive(self) -> R | None:
+        try:
+            return await self._inner.receive()
+        except RpcError as error:
+            raise await self._explain(error) from None

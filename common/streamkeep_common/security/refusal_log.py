@@ -1,0 +1,28 @@
+"""Logs refusals so that a client that keeps trying cannot fill the log."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Final
+
+WINDOW_S: Final = 60.0
+MAX_LINES: Final = 50
+
+
+class RefusalLog:
+    """In each window a line is logged once, and at most MAX_LINES different ones."""
+
+    def __init__(self, logger: logging.Logger) -> None:
+        self._logger = logger
+        self._logged: set[str] = set()
+        self._window_ends_s = 0.0
+
+    def warn(self, line: str) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._window_ends_s:
+            self._logged.clear()
+            self._window_ends_s = now_s + WINDOW_S
+        if line not in self._logged and len(self._logged) < MAX_LINES:
+            self._logged.add(line)
+            self._logger.warning("%s", line)

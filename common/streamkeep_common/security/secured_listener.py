@@ -1,0 +1,150 @@
+"""A listener whose handlers run only for authenticated callers, whichever wire they came on."""
+
+from __future__ import annotations
+
+import logging
+import ssl
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any, Final
+
+from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN, WHO_AM_I
+from streamkeep_common.seams import (
+    CallInfo,
+    Clock,
+    Network,
+    RpcError,
+    ServerStream,
+    Service,
+    Status,
+    StreamMethod,
+)
+from streamkeep_common.seams.network import StreamHandler, UnaryHandler
+from streamkeep_common.seams.tls.accepting import ServerTls
+from streamkeep_common.seams.tls.contexts import TlsContexts
+from streamkeep_common.security import server_calls
+from streamkeep_common.security.accounts import Accounts
+from streamkeep_common.security.authenticator import Authenticator
+from streamkeep_common.security.identity import Identity, RefusedError
+from streamkeep_common.security.passwords import LoginStream
+from streamkeep_common.security.refusal_log import RefusalLog
+from streamkeep_common.security.revocation import Revocations
+from streamkeep_common.settings.listeners import ListenerSettings
+from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
+
+MAX_AUDITED_NAME: Final = 255
+
+_logger = logging.getLogger(__name__)
+
+
+class SecuredListener:
+    """See `seams.Listener`."""
+
+    def __init__(self, settings: ListenerSettings, accounts: Accounts, clock: Clock) -> None:
+        self._settings = settings
+        self._accounts = accounts
+        self._authenticator = Authenticator(settings, accounts, clock)
+        self._revocations = Revocations(clock)
+        self._log = RefusalLog(_logger)
+
+    @property
+    def address(self) -> str:
+        return self._listener.address
+
+    async def start(self, network: Network, services: Sequence[Service]) -> None:
+        """Raises OSError if the address or the TLS files cannot be had."""
+        own = Service(AUTHENTICATION_SERVICE, {WHO_AM_I: _who_am_i}, {})
+        login = Service(AUTHENTICATION_SERVICE, {}, {LOGIN: self._log_in})
+        guarded = [*map(self._guard, (*services, own)), login]
+        self._listener = await network.serve(self._settings.listen, guarded, self._tls())
+
+    async def stop(self, grace_s: float) -> None:
+        await self._listener.stop(grace_s)
+        self._authenticator.close()
+
+    def _tls(self) -> ServerTls | None:
+        settings = self._settings
+        if not settings.serves_tls:
+            return None
+        verify = ssl.CERT_OPTIONAL if settings.asks_for_certificate else ssl.CERT_NONE
+        if settings.tls_client_certificate == "required":
+            verify = ssl.CERT_REQUIRED
+        contexts = TlsContexts(settings.tls_files, verify)
+        return ServerTls(contexts, lambda peer, reason: self._report(CallInfo(peer), "", reason))
+
+    def _guard(self, service: Service) -> Service:
+        """Unary methods are served as streams, which is the same on the wire: gRPC would otherwise read the
+        whole request before anybody could look at the credentials."""
+        streams = {method: self._stream(method.path, handler) for method, handler in service.streams.items()}
+        for method, handler in service.unary.items():
+            as_stream = StreamMethod(method.path, method.request_type, method.response_type)
+            streams[as_stream] = self._call(method.path, handler)
+        return replace(service, unary={}, streams=streams)
+
+    def _call(self, path: str, handler: UnaryHandler) -> StreamHandler:
+        """Refused only before it has had any effect, so clients may repeat it with new credentials."""
+
+        async def serve(stream: ServerStream[Any, Any]) -> None:
+            info, identity = await self._admit(path, stream.info)
+            with self._refusing(path, info):
+                request = await self._revocations.run(stream.receive(), identity)
+            if request is None:
+                raise RpcError(Status.INVALID_ARGUMENT, "a call without a request")
+            await stream.send(await handler(request, info))
+
+        return serve
+
+    def _stream(self, path: str, handler: StreamHandler) -> StreamHandler:
+        async def serve(stream: ServerStream[Any, Any]) -> None:
+            info, identity = await self._admit(path, stream.info)
+            with self._refusing(path, info):
+                await self._revocations.run(handler(_AuthenticatedStream(stream, info)), identity)
+
+        return serve
+
+    async def _admit(self, path: str, info: CallInfo) -> tuple[CallInfo, Identity]:
+        with self._refusing(path, info):
+            identity = await self._authenticator.identify(info)
+        info = server_calls.authenticated(info, identity, self._settings)
+        _lift_limits(info)
+        if reason := server_calls.denial(path, info, self._settings):
+            self._report(info, path, reason)
+            raise RpcError(Status.PERMISSION_DENIED, reason)
+        return info, identity
+
+    async def _log_in(self, stream: LoginStream) -> None:
+        with self._refusing(LOGIN.path, stream.info):
+            response = await self._authenticator.log_in(stream)
+        _lift_limits(stream.info)
+        await stream.send(response)
+
+    @contextmanager
+    def _refusing(self, path: str, info: CallInfo) -> Iterator[None]:
+        try:
+            yield
+        except RefusedError as error:
+            self._report(info, path, str(error), error.user)
+            raise RpcError(Status.UNAUTHENTICATED, str(error)) from None
+
+    def _report(self, info: CallInfo, path: str, reason: str, user: str = "") -> None:
+        self._log.warn(f"a caller from {info.host} was refused: {reason}")
+        self._accounts.refused(info, path, user[:MAX_AUDITED_NAME], reason)
+
+
+class _AuthenticatedStream:
+    """See `seams.ServerStream`."""
+
+    def __init__(self, stream: ServerStream[Any, Any], info: CallInfo) -> None:
+        self.info = info
+        self.receive = stream.receive
+        self.send = stream.send
+
+
+def _lift_limits(info: CallInfo) -> None:
+    if info.connection is not None:
+        info.connection.admit()
+
+
+async def _who_am_i(_request: WhoAmIRequest, info: CallInfo) -> WhoAmIResponse:
+    return WhoAmIResponse(principal=info.principal, mechanism=info.mechanism)

@@ -1,0 +1,47 @@
+"""Which callers are brokers and coordinators, and the calls that only they may make, with or without ACLs."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamkeep_common import methods
+from streamkeep_common.seams import CallInfo
+from streamkeep_common.security.identity import Identity
+from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
+
+_OF_COORDINATORS: Final = (f"/{methods.RAFT_SERVICE}/",)
+_OF_BROKERS: Final = (
+    f"/{methods.SESSION_SERVICE}/",
+    methods.WATCH.path,
+    methods.REPLICATE.path,
+    methods.ADD_TO_TRANSACTION.path,
+)
+
+
+def authenticated(info: CallInfo, identity: Identity, listener: ListenerSettings) -> CallInfo:
+    """A password or token never makes a server: whoever may create users could choose a broker's name."""
+    may_be_server = listener.name == DEFAULT_LISTENER and identity.mechanism in ("certificate", "anonymous")
+    return CallInfo(
+        info.peer,
+        info.headers,
+        info.connection,
+        identity.principal,
+        identity.mechanism,
+        is_broker=may_be_server and identity.principal in listener.broker_principals,
+        is_coordinator=may_be_server and identity.principal in listener.coordinator_principals,
+    )
+
+
+def denial(path: str, info: CallInfo, listener: ListenerSettings) -> str:
+    """Why the call is not for this caller; empty if it is, or if it is not a call between servers."""
+    if path.startswith(_OF_COORDINATORS):
+        role, has_role = "coordinator", info.is_coordinator
+    elif path.startswith(_OF_BROKERS):
+        role, has_role = "broker", info.is_broker
+    else:
+        return ""
+    if listener.name != DEFAULT_LISTENER:
+        return "calls between servers are served only on the default listener"
+    if has_role or not listener.names_servers:
+        return ""
+    return f"{info.principal} is not a {role}: that takes a certificate named in {role}_principals"

@@ -1,0 +1,232 @@
+"""TLS and authentication settings. A further listener has those of the default one unless it sets its own."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, fields
+from typing import Any, Literal
+
+from streamkeep_common.seams.network import ANONYMOUS
+from streamkeep_common.seams.tls.files import Tls
+from streamkeep_common.settings.common import Entry
+from streamkeep_common.settings.types import Choice, Text, Words, duration
+
+_LONG_TEXT = Text(1_000)
+_CERTIFICATE_FIELDS = ("cn", "subject", "dns", "uri", "email")
+
+
+@dataclass(frozen=True, slots=True)
+class Principals:
+    """Separated by semicolons, because a certificate's subject contains commas."""
+
+    @property
+    def description(self) -> str:
+        return "`User:name`, several separated by semicolons, or empty"
+
+    def parse(self, text: str) -> tuple[str, ...]:
+        principals = tuple(each.strip() for each in text.split(";") if each.strip())
+        if not all(re.fullmatch(r"User:\S.*", each) and each.isprintable() for each in principals):
+            raise ValueError(f"it takes {self.description}")
+        if any(re.search(r",\s*User:", each) for each in principals):
+            raise ValueError("principals are separated by semicolons, not by commas")
+        return principals
+
+    def format(self, value: Sequence[str]) -> str:
+        return ";".join(value)
+
+
+@dataclass(frozen=True, slots=True)
+class PrincipalRule:
+    """A field of a certificate, and optionally a pattern that it must match."""
+
+    @property
+    def description(self) -> str:
+        return (
+            f"{Choice(_CERTIFICATE_FIELDS).description}, optionally followed by `:` and a regular expression"
+        )
+
+    def parse(self, text: str) -> str:
+        field, _, pattern = text.partition(":")
+        if field not in _CERTIFICATE_FIELDS:
+            raise ValueError(f"it takes {self.description}")
+        try:
+            re.compile(pattern)
+        except re.error as error:
+            raise ValueError(f"its regular expression is invalid: {error}") from None
+        return text
+
+    def format(self, value: str) -> str:
+        return value
+
+
+LISTENER_SECURITY: tuple[Entry, ...] = (
+    (
+        "tls_mode",
+        Choice(("auto", "off", "allow", "prefer", "require")),
+        "auto",
+        "`auto` is `require` with a certificate and `off` without. `allow` and `prefer` accept both TLS and "
+        "plaintext, for a rolling restart; with `allow` this server still calls other servers in plaintext.",
+    ),
+    (
+        "tls_certificate_file",
+        _LONG_TEXT,
+        "",
+        "The certificate chain (PEM). That of the default listener is also this server's client certificate. "
+        "Replaced TLS files are used without a restart.",
+    ),
+    ("tls_key_file", _LONG_TEXT, "", "The certificate's private key (PEM, not encrypted)."),
+    ("tls_ca_file", _LONG_TEXT, "", "The authorities (PEM) that sign certificates of clients and servers."),
+    (
+        "tls_client_certificate",
+        Choice(("requested", "required")),
+        "requested",
+        "`requested`: asked for if `authentication` includes `certificate`. `required`: the handshake fails "
+        "without one, also for clients with a password or token.",
+    ),
+    (
+        "authentication",
+        Words(("certificate", "scram", "oidc", "anonymous")),
+        "anonymous",
+        "How callers may prove who they are; any combination. `anonymous` admits those without credentials.",
+    ),
+    (
+        "certificate_principal",
+        PrincipalRule(),
+        "cn",
+        "The field of a client certificate that names the principal. With an expression: the first value "
+        "that matches it in full, or its first group.",
+    ),
+)
+
+SERVER_SECURITY: tuple[Entry, ...] = (
+    *LISTENER_SECURITY,
+    ("broker_principals", Principals(), "", "The certificates that may register as brokers and replicate."),
+    ("coordinator_principals", Principals(), "", "The certificates that may take part in the quorum."),
+    ("oidc_issuer", _LONG_TEXT, "", "The `iss` claim that tokens must have."),
+    ("oidc_audience", _LONG_TEXT, "", "What the `aud` claim of tokens must include."),
+    ("oidc_jwks", _LONG_TEXT, "", "The provider's public keys: the path of a JWKS file, or an https URL."),
+    (
+        "oidc_jwks_ca_file",
+        _LONG_TEXT,
+        "",
+        "The authorities (PEM) to trust at that URL; empty = the system's.",
+    ),
+    ("oidc_jwks_token_file", _LONG_TEXT, "", "A bearer token to send to that URL, as Kubernetes requires."),
+    (
+        "oidc_jwks_refresh_ms",
+        duration(1_000, 86_400_000),
+        "300000",
+        "How often the keys are loaded again. A token with an unknown key id also loads them.",
+    ),
+    ("oidc_principal_claim", Text(), "sub", "The claim that names the principal."),
+    (
+        "oidc_principal_prefix",
+        Text(),
+        "",
+        "Put before that name, to keep the provider's names apart from those of users and certificates.",
+    ),
+    ("oidc_clock_skew_ms", duration(0, 600_000), "30000", "How far the provider's clock may be from ours."),
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class SecuritySettings:
+    """The values of SERVER_SECURITY, for a server or for one of its listeners."""
+
+    tls_mode: Literal["auto", "off", "allow", "prefer", "require"] = "auto"
+    tls_certificate_file: str = ""
+    tls_key_file: str = ""
+    tls_ca_file: str = ""
+    tls_client_certificate: Literal["requested", "required"] = "requested"
+    authentication: str = "anonymous"
+    certificate_principal: str = "cn"
+    broker_principals: tuple[str, ...] = ()
+    coordinator_principals: tuple[str, ...] = ()
+    oidc_issuer: str = ""
+    oidc_audience: str = ""
+    oidc_jwks: str = ""
+    oidc_jwks_ca_file: str = ""
+    oidc_jwks_token_file: str = ""
+    oidc_jwks_refresh_ms: int = 300_000
+    oidc_principal_claim: str = "sub"
+    oidc_principal_prefix: str = ""
+    oidc_clock_skew_ms: int = 30_000
+
+    @property
+    def security_values(self) -> dict[str, Any]:
+        """These settings alone, by name."""
+        return {each.name: getattr(self, each.name) for each in fields(SecuritySettings)}
+
+    @property
+    def mechanisms(self) -> list[str]:
+        return self.authentication.split(",")
+
+    @property
+    def serves_tls(self) -> bool:
+        if self.tls_mode == "auto":
+            return bool(self.tls_certificate_file or self.tls_key_file or self.tls_ca_file)
+        return self.tls_mode != "off"
+
+    @property
+    def serves_plaintext(self) -> bool:
+        return not self.serves_tls or self.tls_mode in ("allow", "prefer")
+
+    @property
+    def tls_files(self) -> Tls:
+        return Tls(
+            ca_file=self.tls_ca_file, certificate_file=self.tls_certificate_file, key_file=self.tls_key_file
+        )
+
+    @property
+    def peer_tls(self) -> Tls | None:
+        """What this server calls other servers with; None = plaintext."""
+        return self.tls_files if self.serves_tls and self.tls_mode != "allow" else None
+
+    @property
+    def asks_for_certificate(self) -> bool:
+        return "certificate" in self.mechanisms or self.tls_client_certificate == "required"
+
+    @property
+    def names_servers(self) -> bool:
+        return bool(self.broker_principals or self.coordinator_principals)
+
+    @property
+    def admits_any_server(self) -> bool:
+        """Callers without credentials may act as brokers and coordinators."""
+        named = (self.broker_principals, self.coordinator_principals)
+        is_allowed = not self.names_servers or all(ANONYMOUS in each for each in named)
+        return is_allowed and "anonymous" in self.mechanisms
+
+
+def listener_faults(settings: SecuritySettings) -> Iterator[str]:
+    """Combinations that would admit nobody, or protect less than they seem to."""
+    if settings.serves_tls and not (settings.tls_certificate_file and settings.tls_key_file):
+        yield "TLS needs tls_certificate_file and tls_key_file"
+    if not settings.serves_tls and settings.mechanisms != ["anonymous"]:
+        yield f"authentication={settings.authentication} needs TLS; without TLS it can only be anonymous"
+    if settings.serves_plaintext and "anonymous" not in settings.mechanisms:
+        yield f"tls_mode={settings.tls_mode} admits plaintext, so authentication must include anonymous"
+    if settings.serves_plaintext and settings.tls_client_certificate == "required":
+        yield "tls_client_certificate=required needs tls_mode=require"
+    if settings.asks_for_certificate and not settings.tls_ca_file:
+        yield "client certificates need tls_ca_file"
+    if "oidc" in settings.mechanisms:
+        if not (settings.oidc_issuer and settings.oidc_audience and settings.oidc_jwks):
+            yield "authentication by oidc needs oidc_issuer, oidc_audience and oidc_jwks"
+        if "://" in settings.oidc_jwks and not re.match(r"https://[^/@]+(/|$)", settings.oidc_jwks):
+            yield "oidc_jwks must be a file, or an https URL without a user and password"
+
+
+def default_listener_faults(settings: SecuritySettings) -> Iterator[str]:
+    """As `listener_faults`, for the listener on which servers call each other."""
+    yield from listener_faults(settings)
+    named = (settings.broker_principals, settings.coordinator_principals)
+    if settings.admits_any_server:
+        return
+    if "certificate" not in settings.mechanisms:
+        yield "servers prove themselves by certificate here, so authentication must include certificate"
+    if not all({*each} - {ANONYMOUS} for each in named):
+        yield "broker_principals and coordinator_principals must name the servers' certificates"
+    if settings.tls_mode == "allow":
+        yield f"tls_mode=allow calls servers in plaintext, so their principals must include {ANONYMOUS}"

@@ -1,0 +1,60 @@
+"""A secured cluster on this machine: TLS, certificates and passwords, ACLs, and the super user `admin`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from streamkeep_local.failures import LocalClusterError
+from streamkeep_local.plan import BROKER, COORDINATOR, ROLES, ClusterPlan
+
+ADMIN: Final = "admin"
+
+
+def tls_folder(data_dir: Path) -> Path:
+    return data_dir / "tls"
+
+
+def is_secured(data_dir: Path) -> bool:
+    """A cluster that has been secured stays so."""
+    return tls_folder(data_dir).is_dir()
+
+
+def tls_files(data_dir: Path, name: str = ADMIN) -> dict[str, str]:
+    """The arguments of `streamkeep.Tls` for the admin, or for a role."""
+    files = {"ca_file": "ca.crt", "certificate_file": f"{name}.crt", "key_file": f"{name}.key"}
+    return {option: str(tls_folder(data_dir) / file) for option, file in files.items()}
+
+
+def server_settings(data_dir: Path, role: str) -> dict[str, str]:
+    return {
+        **{f"tls_{option}": path for option, path in tls_files(data_dir, role).items()},
+        "authentication": "certificate,scram",
+        "broker_principals": f"User:{BROKER}",
+        "coordinator_principals": f"User:{COORDINATOR}",
+        "authorizer": "acl",
+        "super_users": f"User:{ADMIN}",
+    }
+
+
+def secured(plan: ClusterPlan) -> ClusterPlan:
+    """The same processes, with the files that `issue_certificates` makes."""
+    return plan.with_settings({role: server_settings(plan.data_dir, role) for role in ROLES})
+
+
+def issue_certificates(data_dir: Path) -> None:
+    """Those that are missing. Raises LocalClusterError."""
+    folder = tls_folder(data_dir)
+    try:
+        from streamkeep_local.certificates import LOOPBACK, Authority
+
+        authority = Authority(folder)
+    except ImportError:
+        raise LocalClusterError("a secured cluster needs Streamkeep's extra `server`") from None
+    except ValueError:
+        raise LocalClusterError(
+            f"the CA in {folder} is damaged: empty that directory for a new one"
+        ) from None
+    for name in (*ROLES, ADMIN):
+        if not (folder / f"{name}.crt").exists():
+            authority.issue(name, names=LOOPBACK if name in ROLES else ())

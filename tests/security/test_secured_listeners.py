@@ -1,0 +1,146 @@
+"""Limits before authentication, calls between servers, and the settings of listeners."""
+
+import asyncio
+import ssl
+
+import grpc.aio
+import pytest
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+
+from streamkeep import Password, Tls, Token
+from streamkeep_common import methods
+from streamkeep_common.errors import InvalidSettingError
+from streamkeep_common.record_network import RecordNetwork
+from streamkeep_common.seams import Status
+from streamkeep_common.seams.real.network import GrpcNetwork
+from streamkeep_common.seams.tls import accepting
+from streamkeep_common.security.scram import make_verifier
+from streamkeep_local.certificates import LOOPBACK, Authority
+from streamkeep_proto.v1.authentication_pb2 import LoginRequest
+from tests.security.world import BETWEEN_SERVERS, PASSWORD, WIRES, principal, refused
+
+
+async def connect(world, wire, context):
+    address = world.address
+    if wire is WIRES["records"]:
+        address = (await RecordNetwork(GrpcNetwork()).find(address)).address
+    reader, writer = await asyncio.open_connection(*address.split(":"), ssl=context)
+    world.callback(writer.transport.abort)
+    return reader
+
+
+async def test_connections_that_do_not_authenticate_in_time_are_closed(world, monkeypatch):
+    monkeypatch.setattr(accepting, "AUTHENTICATION_S", 2)
+    await world.start()
+    admitted = [world.dial(world.certified("alice")).open(wire) for wire in WIRES.values()]
+    await asyncio.gather(*map(principal, admitted))
+    contexts = (None, ssl.create_default_context(cafile=world.authority.ca_file))
+    silent = [await connect(world, wire, context) for wire in WIRES.values() for context in contexts]
+    half_a_login = world.dial(world.trust).open(methods.LOGIN)
+    async with asyncio.timeout(9):  # before the wires' own limits for silence
+        await asyncio.gather(*(reader.read() for reader in silent))
+        with refused(None, Status.UNAVAILABLE):
+            await half_a_login.receive()
+    assert await asyncio.gather(*map(principal, admitted)) == ["User:alice"] * 2
+
+
+async def test_a_large_message_is_not_read_before_authentication(world, monkeypatch):
+    monkeypatch.setattr(accepting, "OVER_LIMIT_S", 0.1)
+    await world.start()
+    stream = world.dial(world.trust).open(methods.LOGIN)
+    with refused(None, Status.UNAVAILABLE):
+        await stream.send(LoginRequest(scram="x" * accepting.UNAUTHENTICATED_BYTES))
+        await stream.receive()
+    assert not world.refusals, "the handler never got the message"
+
+
+async def test_a_large_first_call_passes_with_credentials_and_is_told_why_without(world):
+    await world.start()
+    large = LoginRequest(scram="x" * 2_000_000)
+    answer = await world.dial(world.certified("alice")).call(methods.WHO_AM_I, large, timeout_s=30)
+    assert answer.principal == "User:alice"
+    with refused("gave no credentials"):
+        await world.dial(world.trust).call(methods.WHO_AM_I, LoginRequest(scram="x" * 100_000), timeout_s=30)
+
+
+@pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
+async def test_tls_1_2_is_the_oldest_version(world, wire):
+    await world.start()
+    context = ssl.create_default_context(cafile=world.authority.ca_file)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    assert await (await connect(world, wire, context)).read(1)
+    context.minimum_version = context.maximum_version = ssl.TLSVersion.TLSv1_1
+    context.set_ciphers("DEFAULT:@SECLEVEL=0")
+    with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION"):
+        await connect(world, wire, context)
+
+
+async def test_probes_need_neither_tls_nor_credentials(world):
+    await world.start(tls_client_certificate="required")
+    async with grpc.aio.insecure_channel(world.address, [("grpc.enable_http_proxy", 0)]) as channel:
+        answer = await health_pb2_grpc.HealthStub(channel).Check(health_pb2.HealthCheckRequest())
+    assert answer.status == answer.SERVING
+
+
+async def test_only_the_named_certificates_may_join_replicate_or_vote(world):
+    await world.start(authentication="certificate,scram,oidc,anonymous")
+    world.users["broker"] = make_verifier(PASSWORD)
+    callers = {
+        "broker": world.dial(world.certified("broker", names=LOOPBACK)),
+        "coordinator": world.dial(world.certified("coordinator")),
+        "another certificate": world.dial(world.certified("admin")),
+        "anonymous": world.dial(world.trust),
+        "a user of that name": world.dial(world.trust, Password("broker", PASSWORD)),
+        "a token for that name": world.dial(world.trust, Token(world.provider.token("coordinator"))),
+    }
+    for method in BETWEEN_SERVERS:
+        role = "coordinator" if methods.RAFT_SERVICE in method.path else "broker"
+        assert await callers[role].open(method).receive() is None
+        for other in callers.keys() - {role}:
+            with refused(f"is not a {role}", Status.PERMISSION_DENIED):
+                await callers[other].open(method).receive()
+
+
+async def test_a_plaintext_listener_beside_a_secured_one_serves_only_clients(world, wire):
+    own = {"listen": "127.0.0.1:0", "tls_mode": "off", "authentication": "anonymous"}
+    await world.start(**{f"listeners.legacy.{name}": text for name, text in own.items()})
+    channel = world.dial(None, address=world.listeners.further[0].address)
+    assert await principal(channel.open(wire)) == "User:ANONYMOUS"
+    for method in BETWEEN_SERVERS:
+        with refused("only on the default listener", Status.PERMISSION_DENIED):
+            await channel.open(method).receive()
+
+
+async def test_a_further_listener_is_secured_like_the_default_one_unless_it_says_otherwise(
+    world, wire, tmp_path
+):
+    public = Authority(tmp_path / "public")
+    certificate, key = public.issue("public", names=LOOPBACK)
+    own = {"listen": "127.0.0.1:0", "tls_certificate_file": certificate, "tls_key_file": key}
+    await world.start(**{f"listeners.outside.{name}": str(text) for name, text in own.items()})
+    tls, address = Tls(ca_file=public.ca_file), world.listeners.further[0].address
+    assert (
+        await principal(world.dial(tls, Password("bob", PASSWORD), address=address).open(wire)) == "User:bob"
+    )
+    with refused("gave no credentials"):
+        await principal(world.dial(tls, address=address).open(wire))
+
+
+async def test_settings_that_would_protect_less_than_they_seem_to_are_refused(world):
+    for overrides, reason in [
+        ({"tls_key_file": ""}, "TLS needs"),
+        ({"tls_mode": "off"}, "needs TLS"),
+        ({"tls_mode": "prefer"}, "must include anonymous"),
+        ({"tls_mode": "allow", "authentication": "certificate,anonymous"}, "calls servers in plaintext"),
+        ({"tls_ca_file": ""}, "need tls_ca_file"),
+        ({"authentication": "scram"}, "must include certificate"),
+        ({"broker_principals": ""}, "must name the servers"),
+        ({"broker_principals": "broker"}, "User:name"),
+        ({"broker_principals": "User:a,User:b"}, "semicolons"),
+        ({"certificate_principal": "cn:("}, "regular expression is invalid"),
+        ({"oidc_audience": ""}, "needs oidc_issuer, oidc_audience"),
+        ({"oidc_jwks": "http://issuer.test/keys"}, "https URL"),
+        ({"listeners.a.listen": "127.0.0.1:1", "listeners.a.tls_mode": "off"}, "listener a of the broker"),
+    ]:
+        with pytest.raises(InvalidSettingError, match=reason):
+            world.settings(**overrides)

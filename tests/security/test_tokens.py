@@ -1,0 +1,135 @@
+"""Bearer tokens and the provider's keys, on both wires."""
+
+import asyncio
+from dataclasses import replace
+
+import jwt
+import pytest
+
+from streamkeep import Token
+from streamkeep_common.errors import InvalidSettingError
+from streamkeep_common.seams import Headers, Status
+from tests.security.provider import Provider, now_s
+from tests.security.world import WIRES, principal, principal_after_retries, refused
+
+
+def opened(world, wire, token):
+    """With the header as a generated client sends it, so that the wire under test does the refusing."""
+    return world.dial(world.trust).open(replace(wire, headers=Headers(f"Bearer {token}")))
+
+
+async def test_a_service_account_token_names_the_caller(world, wire, tmp_path):
+    world.provider.rotate("RS256")
+    await world.start(oidc_principal_prefix="k8s/")
+    claims = {"aud": ["other", "streamkeep"], "kubernetes.io": {"namespace": "shop"}, "groups": "g" * 8000}
+    (tmp_path / "token").write_text(world.provider.token("system:serviceaccount:shop:cart", **claims))
+    channel = world.dial(world.trust, Token(file=tmp_path / "token"))
+    assert await principal(channel.open(wire)) == "User:k8s/system:serviceaccount:shop:cart"
+
+
+async def test_bad_tokens_are_told_why(world, wire, tmp_path_factory, caplog):
+    await world.start()
+    token, stranger = world.provider.token, Provider(tmp_path_factory.mktemp("stranger"))
+    claims, header = jwt.decode(token(), options={"verify_signature": False}), {"kid": world.provider.key_id}
+    for bad, reason in [
+        (token(lifetime_s=-60), "has expired"),
+        (token(nbf=now_s() + 120), "clocks differ"),
+        (token(iat=now_s() + 120), "clocks differ"),
+        (token(aud="other"), "another audience"),
+        (token(iss="https://issuer"), "another issuer"),
+        (token(exp=None), "no claim 'exp'"),
+        (token(aud=None), "no claim 'aud'"),
+        (token(None), "no claim 'sub'"),
+        (token("admin "), "cannot be the name"),
+        (stranger.token(), "wrong signature"),
+        (jwt.encode(claims, None, "none", header), "algorithm"),
+        (jwt.encode(claims, "k" * 32, "HS256", header), "algorithm"),
+        (jwt.encode(claims, "k" * 32, "HS256", {"kid": "other"}), "does not list"),
+        ("not.a.token", "malformed"),
+    ]:
+        with refused(reason):
+            await principal(opened(world, wire, bad))
+        assert bad not in caplog.text + str(world.refusals)
+    assert not world.callers
+
+
+async def test_clocks_may_differ_by_the_skew(world, wire):
+    await world.start(oidc_clock_skew_ms="2m")
+    for token in (world.provider.token(lifetime_s=-60), world.provider.token(nbf=now_s() + 60)):
+        assert await principal(opened(world, wire, token)) == "User:alice"
+
+
+async def test_streams_end_when_their_token_expires_and_go_on_with_the_next(world):
+    await world.start(oidc_clock_skew_ms="0")
+    tokens = [world.provider.token(), world.provider.token(lifetime_s=4)]
+
+    async def next_token():
+        return tokens.pop()
+
+    fixed, renewed = world.dial(world.trust, Token(tokens[-1])), world.dial(world.trust, Token(next_token))
+    streams = [channel.open(wire) for channel in (fixed, renewed) for wire in WIRES.values()]
+    await asyncio.gather(*map(principal, streams))
+    for stream in streams:
+        with refused("expired", Status.UNAVAILABLE):
+            await stream.receive()
+    for wire in WIRES.values():
+        assert await principal(renewed.open(wire)) == "User:alice"
+        with refused("expired"):
+            await principal(fixed.open(wire))
+
+
+async def test_a_source_of_bad_tokens_fails_at_once(world, wire):
+    await world.start()
+    for source, reason in [
+        (lambda: world.provider.token(aud="other"), "another audience"),
+        (lambda: {}["access_token"], "no token: KeyError"),
+        ("two\nlines", "not a JWT"),
+    ]:
+        with refused(reason):
+            await principal(world.dial(world.trust, Token(source)).open(wire))
+
+
+async def test_rotated_keys_are_fetched_and_withdrawn_ones_end_their_streams(world, wire, tmp_path):
+    (tmp_path / "own").write_text("own-token\n")
+    online = world.enter_context(world.provider.online(world.authority))
+    await world.start(**online, oidc_jwks_token_file=str(tmp_path / "own"))
+    old = opened(world, wire, world.provider.token())
+    await principal(old)
+    await principal(opened(world, wire, world.provider.token("bob")))
+    assert world.provider.requests == ["Bearer own-token"]
+    world.provider.rotate(keep_old=False)
+    assert await principal(opened(world, wire, world.provider.token())) == "User:alice"
+    with refused("withdrawn the key"):
+        await old.receive()
+
+
+async def test_cached_keys_outlast_an_outage_of_the_provider(world, wire, caplog):
+    await world.start(**world.enter_context(world.provider.online(world.authority)))
+    await principal(opened(world, wire, world.provider.token()))
+    by_known_key = world.provider.token("bob")
+    world.provider.is_down = True
+    world.provider.rotate()
+    by_new_key = world.dial(world.trust, Token(world.provider.token()))
+    with refused("cannot load the token provider's keys", Status.UNAVAILABLE):
+        await principal(by_new_key.open(wire))
+    assert "HTTP status 503" in caplog.text
+    assert await principal(opened(world, wire, by_known_key)) == "User:bob"
+    world.provider.is_down = False
+    assert await principal_after_retries(by_new_key, wire) == "User:alice"
+
+
+async def test_a_server_starts_and_serves_others_while_the_provider_is_down(world, wire):
+    with world.provider.online(world.authority) as gone:
+        await world.start(**gone)
+    with refused("JWKS", Status.UNAVAILABLE):
+        await principal(opened(world, wire, world.provider.token()))
+    assert await principal(world.dial(world.certified("bob")).open(wire)) == "User:bob"
+
+
+@pytest.mark.parametrize(
+    "text", ["", "[]", '{"keys": [1, {"kty": "RSA"}]}', '{"keys": [{"kty": "oct", "k": "AA"}]}']
+)
+async def test_a_file_without_public_keys_keeps_a_server_from_starting(world, text):
+    world.provider.jwks_file.write_text(text)
+    with pytest.raises(InvalidSettingError, match=r"jwks\.json cannot be used"):
+        await world.start()
