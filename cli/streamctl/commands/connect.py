@@ -112,9 +112,16 @@ def run(invocation: Invocation, /, *, target: str, pairs: tuple[str, ...], once:
 
 
 @connect.command()
-@click.option("--allow-code", multiple=True, metavar="PATTERN", help="Connectors and transforms to allow.")
+@click.option(
+    "--allow-code", multiple=True, metavar="PATTERN", help="Connectors, transforms and programs to allow."
+)
 @click.option("--allow-env", multiple=True, metavar="PATTERN", help="Variables that ${env:...} may read.")
-@click.option("--allow-files", multiple=True, metavar="FOLDER", help="Where ${file:...} may read.")
+@click.option(
+    "--allow-files",
+    multiple=True,
+    metavar="FOLDER",
+    help="Folders for ${file:...} and for connectors' files.",
+)
 @click.option(
     "--session-timeout",
     type=Seconds(min=1, max=1_800),
@@ -143,7 +150,7 @@ def worker(
     With any --allow option, the worker refuses all that is not allowed. Each may repeat.
     """
     from streamctl.connecting import running
-    from streamkeep.connect.settings.policy import UNRESTRICTED, Policy
+    from streamkeep.connect.policy import UNRESTRICTED, Policy
 
     if (allow_env or allow_files) and not allow_code:
         raise click.UsageError("a restricted worker needs --allow-code, or it could run no connector")

@@ -46,7 +46,8 @@ def _from_pairs(connector: str, pairs: Sequence[str]) -> Definition:
             values[name] = _value(common[name], text)
         else:
             config[name] = _value(own[name], text) if name in own else text
-    public = {name: value for name, value in config.items() if name in own and not own[name].is_secret}
+    identity = kind.identity_settings or [name for name, each in own.items() if not each.is_secret]
+    public = {name: value for name, value in config.items() if name in identity}
     name = _default_name(connector, public | {n: values.get(n) for n in ("topics", "topic_pattern")})
     return parse_definition({"name": name, "connector": connector, "config": config} | values)
 

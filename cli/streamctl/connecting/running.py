@@ -14,8 +14,8 @@ from streamctl.output import emit, note
 from streamkeep.connect.control.log import ControlLog, open_control
 from streamkeep.connect.control.state import Status
 from streamkeep.connect.control.topics import topic_exists
+from streamkeep.connect.policy import Policy
 from streamkeep.connect.settings.definition import Definition
-from streamkeep.connect.settings.policy import Policy
 from streamkeep.connect.tasks.progress import error_text
 from streamkeep.connect.workers.child import LOG_FORMAT
 from streamkeep.connect.workers.connection import Connection

@@ -27,6 +27,8 @@ class Connector:
     """
 
     context: Context
+    identity_settings: ClassVar[Sequence[str]] = ()
+    """The settings from which `run` without a file derives a name. By default all but secrets."""
 
     async def open(self) -> None:
         """Acquire connections before reading or writing. A source's previous reader is already fenced."""

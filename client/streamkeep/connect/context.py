@@ -6,6 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from streamkeep.connect.policy import UNRESTRICTED, Policy
+
 if TYPE_CHECKING:
     from streamkeep.client import Client
 
@@ -26,5 +28,7 @@ class Context:
     """JSON values to show in the status. Change them at any time."""
     lag: int | None = None
     """Set by a source: how much is waiting, in any unit. A minute of lag without a commit is a stall."""
+    policy: Policy = UNRESTRICTED
+    """Call `check_code(program)` or `checked_file(path)` before using one that a setting names."""
     redact: Callable[[str], str] = str
     """Removes secrets from a text. Errors, statuses and the `logging` module need no call."""

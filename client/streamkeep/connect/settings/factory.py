@@ -9,9 +9,9 @@ from typing import Any
 from streamkeep.connect.connector import BaseSink, Connector
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused
+from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.plugins import load_connector
-from streamkeep.connect.settings.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings.schema import build, check_names, settings_of
 from streamkeep.connect.settings.secrets import (
     Secrets,

@@ -10,7 +10,7 @@ from importlib.metadata import EntryPoint, entry_points
 
 from streamkeep.connect.connector import BaseSink, Connector, Source
 from streamkeep.connect.errors import Refused
-from streamkeep.connect.settings.policy import UNRESTRICTED, Policy
+from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings.schema import suggestion
 
 ENTRY_POINT_GROUP = "streamkeep.connectors"

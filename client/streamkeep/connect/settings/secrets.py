@@ -14,7 +14,7 @@ from urllib.parse import quote, unquote
 from weakref import WeakSet
 
 from streamkeep.connect.errors import Refused, Unavailable
-from streamkeep.connect.settings.policy import Policy
+from streamkeep.connect.policy import Policy
 from streamkeep_common.limits import MIB
 
 HIDDEN = "[hidden]"

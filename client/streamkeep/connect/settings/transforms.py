@@ -15,10 +15,10 @@ import msgspec
 from msgspec import Raw
 
 from streamkeep.connect.errors import Refused, Rejected
+from streamkeep.connect.policy import Policy
 from streamkeep.connect.records import Record
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.plugins import load_object
-from streamkeep.connect.settings.policy import Policy
 from streamkeep.connect.settings.schema import build, suggestion
 
 Transform: TypeAlias = Callable[[Record], Record | Iterable[Record] | None]

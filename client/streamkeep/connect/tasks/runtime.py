@@ -12,9 +12,9 @@ from streamkeep.client import Client
 from streamkeep.connect.context import Context
 from streamkeep.connect.control.offsets import OffsetStore
 from streamkeep.connect.errors import Refused, Rejected, Unavailable
+from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.factory import Factory
-from streamkeep.connect.settings.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings.secrets import Secrets
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep_common.errors import InvalidSettingError, StreamkeepError, UnknownSettingError
@@ -70,7 +70,14 @@ class Runtime:
 
     def context(self) -> Context:
         job, redact = self.job, self._secrets.redact
-        return Context(name=job.definition.name, id=job.id, client=self.client, once=job.once, redact=redact)
+        return Context(
+            name=job.definition.name,
+            id=job.id,
+            client=self.client,
+            once=job.once,
+            policy=job.policy,
+            redact=redact,
+        )
 
     async def retry(self, progress: Progress, attempt: Callable[[], Awaitable[None]]) -> None:
         """Returns when an attempt has succeeded, or has failed for good. Stop it with `stop_tasks`."""

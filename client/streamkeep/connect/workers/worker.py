@@ -7,7 +7,7 @@ from streamkeep.connect.control.log import ControlLog, open_control
 from streamkeep.connect.control.operations import mark_cleaned
 from streamkeep.connect.control.state import CLEANUP, Assignment, TaskId
 from streamkeep.connect.control.topics import WORKERS_GROUP, ensure_connect_topics, members_of
-from streamkeep.connect.settings.policy import UNRESTRICTED, Policy
+from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.tasks.runtime import Job
 from streamkeep.connect.workers.assignor import plan
 from streamkeep.connect.workers.connection import Connection

@@ -29,7 +29,7 @@ class Policy:
         """The path without links and `..`."""
         path = Path(name).resolve()
         if not any(path.is_relative_to(Path(folder).resolve()) for folder in self.folders):
-            raise Refused(f"this worker may not read the file {name!r}; see its --allow-files")
+            raise Refused(f"this worker may not use the path {name!r}; see its --allow-files")
         return path
 
 
