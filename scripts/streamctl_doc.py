@@ -36,6 +36,9 @@ development cluster that runs on this machine, `127.0.0.1:7101,127.0.0.1:7102,12
 kept in `$XDG_CONFIG_HOME/streamkeep/streamctl.toml`, by default under `~/.config`. One with `--danger` is
 shown in red, and what destroys asks for its name; `--yes` answers, and without a terminal is needed.
 
+**TLS and credentials**: every command that speaks to a cluster takes the options that
+[`context add`](#context-add) lists, from `--tls` on; see [security.md](security.md).
+
 **Forms**: `-o table` is for people and may change. `-o json` and `-o yaml` are for programs; their shapes
 stand below with each command: fields may be added, none is renamed or taken away. `text`, `number` and `flag`
 (true or false) are types, `?` means or null, one item stands for all of a list, and a key in `<>` for any

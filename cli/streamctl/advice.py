@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from streamkeep_common.errors import StreamkeepError
 
 _ADVICE = {
+    "AUTHENTICATION_FAILED": "`streamctl --help` lists the options for TLS and credentials.",
     "BUFFER_FULL": "Send less at a time.",
     "CLOSED": "Run the command again.",
     "DELIVERY_TIMEOUT": "The records may be stored or not: `streamctl consume` shows what is. --timeout"

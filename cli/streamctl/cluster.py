@@ -9,6 +9,7 @@ from typing import TypeVar
 import click
 
 from streamctl.contexts.danger import warn_of
+from streamctl.contexts.security import security_of
 from streamctl.contexts.target import find_target
 from streamctl.failures import CommandError, ExitCode
 from streamctl.interrupts import run
@@ -57,8 +58,14 @@ async def connected(invocation: Invocation) -> AsyncIterator[Cluster]:
     timeout_ms = round(invocation.request_timeout_s * 1_000)
     target = find_target(invocation)
     warn_of(invocation, target)
+    security = security_of(invocation)
     try:
-        client = Client(target.bootstrap, request_timeout_ms=timeout_ms)
+        client = Client(
+            target.bootstrap,
+            request_timeout_ms=timeout_ms,
+            tls=security.tls,
+            credentials=security.credentials,
+        )
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     client.coordinators.no_listener_timeout_s = NOBODY_S

@@ -78,7 +78,9 @@ def _matching(
 ) -> list[str]:
     from streamctl.cluster import ask
 
-    invocation = replace(context.ensure_object(Invocation), timeout=ANSWER_S, is_warned=True)
+    invocation = replace(
+        context.ensure_object(Invocation), timeout=ANSWER_S, is_warned=True, may_prompt=False
+    )
     try:
         found = ask(invocation, names)
     except Exception:

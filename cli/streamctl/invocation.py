@@ -27,6 +27,17 @@ OUTPUTS = ("table", "json", "yaml")
 NAMES = "name"
 """The form of those commands that list what has names: one name a line, for other commands."""
 
+SECURITY_OPTIONS = {
+    "tls": "Connect with TLS, which each of the following options implies.",
+    "ca_file": "The authorities to trust, in place of the system's.",
+    "server_name": "The name in the servers' certificates, if it is not their host.",
+    "certificate_file": "A client certificate.",
+    "key_file": "Its private key.",
+    "user": "Log in as this user; the password is from --password-file, STREAMKEEP_PASSWORD or a prompt.",
+    "password_file": "The file with that user's password.",
+    "token_file": "The file with a bearer token; STREAMKEEP_TOKEN may hold one instead.",
+}
+
 MAX_ID = 2**31 - 1
 """Of a coordinator, broker or partition, and as many partitions or replicas: what fits into a message."""
 
@@ -70,6 +81,9 @@ class Invocation:
     debug: bool = False
     said: set[str] = field(default_factory=set)
     is_warned: bool = False
+    may_prompt: bool = True
+    security: dict[str, str] = field(default_factory=dict, repr=False)
+    """The SECURITY_OPTIONS that stood on the line, and a password that was typed."""
 
     @property
     def request_timeout_s(self) -> float:
@@ -143,6 +157,13 @@ def _store(context: click.Context, parameter: click.Parameter, value: Any) -> No
     if value is not None:
         setattr(invocation, str(parameter.name), value)
         invocation.said.add(str(parameter.name))
+
+
+def _store_security(context: click.Context, parameter: click.Parameter, value: Any) -> None:
+    _refuse_empty(context, parameter, value)
+    _refuse_other_than_utf8(context, parameter, value)
+    if value:
+        context.ensure_object(Invocation).security[str(parameter.name)] = "true" if value is True else value
 
 
 def _store_output(context: click.Context, parameter: click.Parameter, value: Any) -> None:
@@ -239,6 +260,17 @@ dry_run_option = click.option("--dry-run", is_flag=True, help="Say what would ha
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 
 
+def security_options(function: F, *, hidden: bool = False) -> F:
+    """TLS and credentials. Every command that speaks to a cluster takes them; `streamctl -h` lists them."""
+    for name, text in reversed(SECURITY_OPTIONS.items()):
+        kind = (
+            {"is_flag": True} if name == "tls" else {"metavar": "FILE" if name.endswith("_file") else "NAME"}
+        )
+        flag, explained = f"--{name.replace('_', '-')}", f"{text}  [env: STREAMKEEP_{name.upper()}]"
+        function = _option(flag, callback=_store_security, hidden=hidden, help=explained, **kind)(function)
+    return function
+
+
 def local_options(function: F) -> F:
     """For commands that speak to no cluster."""
     return output_option(debug_option(function))
@@ -259,5 +291,14 @@ def list_options(function: F) -> F:
     return _reaching(names_output_option(debug_option(function)))
 
 
+def root_options(function: F) -> F:
+    """Those that may stand before the noun."""
+    return _naming_cluster(names_output_option(debug_option(security_options(function))))
+
+
 def _reaching(function: F) -> F:
+    return _naming_cluster(security_options(function, hidden=True))
+
+
+def _naming_cluster(function: F) -> F:
     return bootstrap_option(context_option(timeout_option(function)))

@@ -8,7 +8,7 @@ import click
 
 from streamctl.groups import LazyCommand, RootGroup
 from streamctl.help_text import HelpFormatter
-from streamctl.invocation import list_options
+from streamctl.invocation import root_options
 from streamctl.streams import prepare_streams
 
 COMMANDS = {
@@ -53,6 +53,10 @@ COMMANDS = {
     "context": LazyCommand(
         "streamctl.commands.context:context", "Name clusters, and choose the one that commands speak to."
     ),
+    "whoami": LazyCommand(
+        "streamctl.commands.whoami:whoami",
+        "Check the credentials, and show the principal that ACLs know them by.",
+    ),
     "bench": LazyCommand("streamctl.commands.bench:bench", "Measure how fast the cluster is."),
     "log": LazyCommand("streamctl.commands.log:log", "Look into segment files."),
     "coordinator": LazyCommand(
@@ -80,7 +84,7 @@ click.Context.formatter_class = HelpFormatter
     lazy=COMMANDS,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
-@list_options
+@root_options
 @click.version_option(package_name="streamkeep", prog_name="streamctl", message="%(prog)s %(version)s")
 def cli() -> None:
     """Streamkeep's command line: noun, then verb.

@@ -12,9 +12,9 @@ from streamkeep_common.security.credentials import Credentials, Password, Token
 
 __all__ = ["ClientSecurity", "Credentials", "Password", "Tls", "Token"]
 
-TLS_FILES: Final = ("ca_file", "certificate_file", "key_file")
+TLS_OPTIONS: Final = ("ca_file", "certificate_file", "key_file", "server_name")
 CREDENTIAL_OPTIONS: Final = ("user", "password", "password_file", "token", "token_file")
-VARIABLES: Final = {name: f"STREAMKEEP_{name.upper()}" for name in ("tls", *TLS_FILES, *CREDENTIAL_OPTIONS)}
+VARIABLES: Final = {name: f"STREAMKEEP_{name.upper()}" for name in ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)}
 """The environment variable of each option."""
 
 
@@ -40,17 +40,16 @@ class ClientSecurity:
             raise ValueError(f"{VARIABLES['tls']} takes only `true`: leave it unset for plaintext")
         if not options:
             return cls()
-        return cls(Tls(**{name: options.get(name) for name in TLS_FILES}), _credentials(options))
+        return cls(Tls(**{name: options.get(name) for name in TLS_OPTIONS}), _credentials(options))
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> ClientSecurity:
         """From STREAMKEEP_CA_FILE and the other variables that `streamctl` reads. Raises ValueError."""
         return cls.from_options(options_in(environment))
 
-    def environment(self, inherited: Mapping[str, str]) -> dict[str, str]:
-        """`inherited` with these options in place of its own, for a child process. It may hold secrets."""
-        kept = {name: value for name, value in inherited.items() if name not in VARIABLES.values()}
-        return kept | {VARIABLES[name]: os.fspath(value) for name, value in self._options().items() if value}
+    def options(self) -> dict[str, str]:
+        """What `from_options` takes, for a child process. It may hold a secret."""
+        return {name: os.fspath(value) for name, value in self._options().items() if value}
 
     def _options(self) -> dict[str, str | os.PathLike[str] | None]:
         options = {} if self.tls is None else {"tls": "true", **asdict(self.tls)}

@@ -59,6 +59,7 @@ class ClusterPlan:
     data_dir: Path
     coordinators: Sequence[ServerPlan]
     brokers: Sequence[ServerPlan]
+    needs_certificates: bool = False
 
     @property
     def servers(self) -> list[ServerPlan]:

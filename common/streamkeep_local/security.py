@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,11 @@ def tls_files(data_dir: Path, name: str = ADMIN) -> dict[str, str]:
     return {option: str(tls_folder(data_dir) / file) for option, file in files.items()}
 
 
+def admin_options(data_dir: Path) -> dict[str, str]:
+    """The admin's files; none for a cluster that is not secured."""
+    return tls_files(data_dir) if is_secured(data_dir) else {}
+
+
 def server_settings(data_dir: Path, role: str) -> dict[str, str]:
     return {
         **{f"tls_{option}": path for option, path in tls_files(data_dir, role).items()},
@@ -39,7 +45,8 @@ def server_settings(data_dir: Path, role: str) -> dict[str, str]:
 
 def secured(plan: ClusterPlan) -> ClusterPlan:
     """The same processes, with the files that `issue_certificates` makes."""
-    return plan.with_settings({role: server_settings(plan.data_dir, role) for role in ROLES})
+    settings = {role: server_settings(plan.data_dir, role) for role in ROLES}
+    return replace(plan.with_settings(settings), needs_certificates=True)
 
 
 def issue_certificates(data_dir: Path) -> None:

@@ -17,6 +17,7 @@ from streamkeep_local.failures import LOG, LocalClusterError, NotInTimeError
 from streamkeep_local.launch import START_TIMEOUT_S, Launched, launch, readiness
 from streamkeep_local.plan import ClusterPlan, ServerPlan
 from streamkeep_local.ports import is_taken, settled
+from streamkeep_local.security import issue_certificates
 from streamkeep_local.store import ClusterStore
 
 PORT_ATTEMPTS = 3
@@ -48,6 +49,8 @@ class Supervisor:
         """Start everything and wait until it is ready. On failure end what was started, then raise."""
         drawn = {server.name for server in self._plan.servers if not server.port}
         _refuse_taken_ports([server for server in self._plan.servers if server.port])
+        if self._plan.needs_certificates:
+            issue_certificates(self._plan.data_dir)
         for attempts_left in reversed(range(PORT_ATTEMPTS)):
             self._plan = settled(self._plan, self._rng)
             self._store.write_ports(self._plan.ports)

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+from dataclasses import replace
 from datetime import timedelta
 
 import pytest
@@ -84,6 +85,17 @@ async def test_a_client_refuses_bad_server_certificates(world, wire, tmp_path):
     world.authority.issue("broker", names=LOOPBACK, lifetime=timedelta(hours=-1))
     with refused("is not trusted: certificate has expired"):
         await principal(world.dial(world.trust).open(wire))
+
+
+async def test_a_server_name_is_checked_in_place_of_the_host(world, wire):
+    world.authority.issue("broker", names=[x509.DNSName("streamkeep")])
+    await world.start()
+    alice = world.certified("alice")
+    stream = world.dial(replace(alice, server_name="streamkeep")).open(wire)
+    assert await principal(stream) == "User:alice"
+    assert (stream.received_bytes > 0) == (wire is WIRES["records"])
+    with refused("not valid for 'other'"):
+        await principal(world.dial(replace(alice, server_name="other")).open(wire))
 
 
 async def test_a_plaintext_client_is_told_that_tls_is_required(world, wire):

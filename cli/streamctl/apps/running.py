@@ -16,6 +16,7 @@ import click
 from streamctl.interrupts import heeded_signals
 from streamctl.output import is_colourful, note, terminal_width
 from streamctl.sdk_log import heard
+from streamkeep.security import ClientSecurity
 from streamkeep.streams import App, Metrics, ProcessingError
 
 REPORT_S = 0.5
@@ -24,10 +25,11 @@ _CLEAR_LINE = "\x1b[K"
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """What each process is to run."""
+    """What each process is to run. A child gets it through a pipe, so no secret is on its command line."""
 
     target: str
     bootstrap: str
+    security: ClientSecurity
     until: Literal["end"] | None
     is_debug: bool
 
@@ -35,7 +37,12 @@ class Job:
         """If one of the user's functions raises, its traceback is shown."""
         try:
             with heard(is_debug=self.is_debug):
-                return app.run(self.bootstrap, until=self.until)
+                return app.run(
+                    self.bootstrap,
+                    until=self.until,
+                    tls=self.security.tls,
+                    credentials=self.security.credentials,
+                )
         except ProcessingError as error:
             note("".join(traceback.format_exception(error.__cause__)).rstrip())
             raise

@@ -18,6 +18,7 @@ from streamctl.invocation import (
     local_list_options,
     local_options,
     pass_invocation,
+    security_options,
     yes_option,
 )
 from streamctl.output import Table, confirm, emit, is_colourful, note
@@ -86,6 +87,7 @@ def _refuse_bootstrap(context: click.Context, _parameter: click.Parameter, value
 @click.option("--danger", is_flag=True, help="Show it in red, and ask for its name before destroying.")
 @click.option("--use", "is_used", is_flag=True, help="Use it from now on.")
 @click.option("--replace", "is_replaced", is_flag=True, help="Take the place of the context of this name.")
+@security_options
 @local_options
 @pass_invocation
 def add(
@@ -103,8 +105,14 @@ def add(
     \b
     streamctl context add test localhost:7101 --use
     streamctl context add prod a:7101,b:7101,c:7101 --danger
+    streamctl context add shop a:7101 --ca-file ca.crt --user alice
+
+    It keeps the TLS and credential options of this line; of a secret only the path of its file.
     """
+    from streamctl.contexts.security import to_store
+
     _check(name, bootstrap)
+    added = Context(name, bootstrap, danger, to_store(invocation.security))
     with changing(config_path()) as change:
         known = change.contexts
         if name in known.by_name and not is_replaced:
@@ -112,7 +120,7 @@ def add(
                 f"there is a context '{name}' already, at {known.by_name[name].bootstrap}: take another name,"
                 " or say --replace"
             )
-        known = replace(known, by_name={**known.by_name, name: Context(name, bootstrap, danger)})
+        known = replace(known, by_name={**known.by_name, name: added})
         change.contexts = _used(known, name) if is_used else known
     if is_used:
         note(f"Context '{name}' is in use.")
@@ -191,14 +199,17 @@ def show(invocation: Invocation, /, *, name: str | None) -> None:
         target = find_target(invocation)
     else:
         found = read_contexts(config_path()).find(name)
-        target = Target(found.bootstrap, "context", found)
+        target = Target(found.bootstrap, "context", found, security=found.security)
     named = target.context.name if target.context is not None else None
     data = {
         "name": named,
         "bootstrap": target.bootstrap,
         "danger": target.is_dangerous,
         "said_by": target.said_by,
+        "security": dict(target.security),
         "file": str(config_path()),
     }
     row = (named, target.bootstrap, "danger" if target.is_dangerous else None, target.said_by)
     emit(invocation, data, Table(("CONTEXT", "BOOTSTRAP", "DANGER", "SAID BY"), [row]))
+    if target.security and not invocation.is_data:
+        note(f"With TLS: {', '.join(map('='.join, target.security.items()))}.")

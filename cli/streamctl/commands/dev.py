@@ -33,6 +33,12 @@ def _start_options(function: F) -> F:
     for option in (
         click.option("--detach", is_flag=True, help="Return when ready; `dev stop` ends the cluster."),
         click.option(
+            "--secure",
+            is_flag=True,
+            help="Use TLS, authentication and ACLs; makes a CA and the super user `admin`. The data"
+            " directory stays secured.",
+        ),
+        click.option(
             "--port-base",
             type=click.IntRange(0, 65_000),
             help="The first coordinator's port, the others follow; brokers listen from 100 above it. 0: any"
@@ -94,6 +100,7 @@ def start(
     coordinators: int | None,
     brokers: int,
     port_base: int | None,
+    secure: bool,
     detach: bool,
 ) -> None:
     """Start the cluster; the same as plain `streamctl dev`."""
@@ -101,11 +108,14 @@ def start(
 
     from streamctl.dev import shell
     from streamctl.interrupts import run
+    from streamkeep_local.security import is_secured, secured
     from streamkeep_local.store import ClusterStore, default_data_dir
     from streamkeep_local.supervisor import Supervisor
 
     store = ClusterStore((data_dir or default_data_dir()).absolute())
     plan = shell.planned(store, coordinators=coordinators, brokers=brokers, port_base=port_base)
+    if secure or is_secured(store.data_dir):
+        plan = secured(plan)
     supervisor = Supervisor(plan, store, random.SystemRandom())
     run((shell.run_detached if detach else shell.run_attached)(invocation, supervisor, store))
 

@@ -55,10 +55,11 @@ def run(invocation: Invocation, /, *, target: str, processes: int, until: Litera
     from streamctl.apps.pool import Pool
     from streamctl.apps.running import Job, progress_line, stopping_on_signals
     from streamctl.cluster import ask
+    from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
 
     ask(invocation, lambda cluster: cluster.admin.describe_cluster())  # Says at once if there is no cluster.
-    job = Job(target, find_target(invocation).bootstrap, until, invocation.debug)
+    job = Job(target, find_target(invocation).bootstrap, security_of(invocation), until, invocation.debug)
     runner = app if processes == 1 else Pool(job, processes)
     with stopping_on_signals(runner.stop) as signals, progress_line(runner.metrics):
         if isinstance(runner, Pool):

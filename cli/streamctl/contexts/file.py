@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from streamctl.failures import CommandError, ExitCode, nearest
+from streamctl.invocation import SECURITY_OPTIONS
 from streamkeep_common.text_files import text_of
 from streamkeep_local.xdg import base_directory
 
@@ -30,6 +31,8 @@ class Context:
     name: str
     bootstrap: str
     danger: bool = False
+    security: Mapping[str, str] = field(default_factory=dict)
+    """Values of SECURITY_OPTIONS."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +108,10 @@ def encode(contexts: Contexts) -> str:
     for context in contexts.by_name.values():
         lines += ["", f"[contexts.{_quoted(context.name)}]", f"bootstrap = {_quoted(context.bootstrap)}"]
         lines += ["danger = true"] if context.danger else []
+        lines += [
+            f"{name} = {value if name == 'tls' else _quoted(value)}"
+            for name, value in context.security.items()
+        ]
     return "\n".join(lines) + "\n"
 
 
@@ -138,7 +145,9 @@ def _decoded(data: Mapping[str, Any]) -> Contexts:
             raise ValueError(f"context '{name}' has no `bootstrap`, as in \"localhost:7101\"")
         if not isinstance(fields.get("danger", False), bool):
             raise ValueError(f"`danger` of context '{name}' is neither true nor false")
-        by_name[name] = Context(name, fields["bootstrap"], fields.get("danger", False))
+        by_name[name] = Context(
+            name, fields["bootstrap"], fields.get("danger", False), _security(name, fields)
+        )
     chosen = [data.get(key, "") for key in ("current", "previous")]
     if not all(isinstance(name, str) for name in chosen):
         raise ValueError("`current` and `previous` are names of contexts")
@@ -146,11 +155,23 @@ def _decoded(data: Mapping[str, Any]) -> Contexts:
     return Contexts(by_name, current, previous, tuple(_misspelt(data, contexts)))
 
 
+def _security(context: str, fields: Mapping[str, Any]) -> dict[str, str]:
+    """Raises ValueError: to skip a wrong value might mean to connect in plaintext."""
+    given = {name: fields[name] for name in SECURITY_OPTIONS if name in fields}
+    for name, value in given.items():
+        if name == "tls" and value is not True:
+            raise ValueError(f"`tls` of context '{context}' must be true, or left out")
+        if name != "tls" and not isinstance(value, str):
+            raise ValueError(f"`{name}` of context '{context}' is not a string")
+    return {name: "true" if value is True else value for name, value in given.items()}
+
+
 def _misspelt(data: Mapping[str, Any], contexts: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
     places: list[tuple[str, Mapping[str, Any], Sequence[str]]]
     places = [("", data, ("current", "previous", "contexts"))]
     places += [
-        (f" of context '{name}'", fields, ("bootstrap", "danger")) for name, fields in contexts.items()
+        (f" of context '{name}'", fields, ("bootstrap", "danger", *SECURITY_OPTIONS))
+        for name, fields in contexts.items()
     ]
     for where, fields, known in places:
         for name in fields:

@@ -4,7 +4,8 @@ then the development cluster that runs here."""
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple
 
 import click
@@ -22,7 +23,7 @@ class Target(NamedTuple):
     """The coordinators to ask first, who said so, and the context they are from if they are from one.
 
     `is_local`: nobody said anything, so it is what `dev` has started, or would have. `misspelt`: as in
-    `Contexts`.
+    `Contexts`. `security`: the TLS files and credentials of the context, or of the admin of `dev --secure`.
     """
 
     bootstrap: str
@@ -30,6 +31,7 @@ class Target(NamedTuple):
     context: Context | None = None
     is_local: bool = False
     misspelt: Sequence[str] = ()
+    security: Mapping[str, str] = MappingProxyType({})
 
     @property
     def is_dangerous(self) -> bool:
@@ -59,12 +61,13 @@ def _sayer(invocation: Invocation) -> str:
 
 def _of_context(contexts: Contexts, name: str, said_by: str) -> Target:
     context = contexts.find(name)
-    return Target(context.bootstrap, said_by, context, misspelt=contexts.misspelt)
+    return Target(context.bootstrap, said_by, context, misspelt=contexts.misspelt, security=context.security)
 
 
 def _here() -> Target:
-    from streamctl.dev.choice import known_bootstrap
+    from streamctl.dev.choice import bootstrap_of, only_running_store
+    from streamkeep_local.security import admin_options
 
-    if known := known_bootstrap():
-        return Target(known, "dev", is_local=True)
+    if store := only_running_store():
+        return Target(bootstrap_of(store), "dev", is_local=True, security=admin_options(store.data_dir))
     return Target(DEFAULT_BOOTSTRAP, "default", is_local=True)

@@ -22,10 +22,17 @@ def chosen_stores(data_dir: Path | None) -> list[ClusterStore]:
 
 def known_bootstrap() -> str | None:
     """The coordinators of the development cluster that runs here; None unless it is the only one."""
+    store = only_running_store()
+    return None if store is None else bootstrap_of(store)
+
+
+def only_running_store() -> ClusterStore | None:
     running = [store for store in map(ClusterStore, known_data_dirs()) if is_running(store)]
-    if len(running) != 1:
-        return None
-    return ",".join(record.address for record in running[0].read() if record.role == COORDINATOR)
+    return running[0] if len(running) == 1 else None
+
+
+def bootstrap_of(store: ClusterStore) -> str:
+    return ",".join(record.address for record in store.read() if record.role == COORDINATOR)
 
 
 def running_store(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterStore | None:

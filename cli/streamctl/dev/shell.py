@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import click
 
 from streamctl.dev.choice import is_running, known_bootstrap, running_store
-from streamctl.dev.hints import data_dir_option, typed
+from streamctl.dev.hints import PLAINTEXT, as_flags, data_dir_option, how_to_connect, typed
 from streamctl.dev.refusal import refusal
 from streamctl.dev.upgrade import upgrade
 from streamctl.failures import CommandError, ExitCode
@@ -18,6 +18,7 @@ from streamkeep_local.cluster_file import ProcessRecord, ProcessState
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.plan import ClusterPlan, coordinator_count, first_port, plan_cluster
 from streamkeep_local.processes import state_of
+from streamkeep_local.security import admin_options
 from streamkeep_local.store import ClusterStore
 from streamkeep_local.supervisor import Supervisor
 
@@ -70,8 +71,8 @@ async def run_detached(invocation: Invocation, supervisor: Supervisor, store: Cl
     is_new = not store.coordinators()
     await _start(supervisor, store)
     if not is_new:
-        await upgrade(supervisor.coordinators)
-    _announce(invocation, supervisor, is_new=is_new)
+        await upgrade(supervisor.coordinators, admin_options(store.data_dir))
+    _announce(invocation, supervisor, store, is_new=is_new)
     is_the_only_one = known_bootstrap() is not None
     where = "" if is_the_only_one else data_dir_option(store.data_dir)
     note(f"End it with {typed(f'dev stop{where}')}.")
@@ -82,7 +83,7 @@ async def run_attached(invocation: Invocation, supervisor: Supervisor, store: Cl
     is_new = not store.coordinators()
     await _start(supervisor, store)
     if not is_new:
-        await upgrade(supervisor.coordinators)
+        await upgrade(supervisor.coordinators, admin_options(store.data_dir))
     statuses: list[int | None] = []
 
     def report(record: ProcessRecord, status: int | None) -> None:
@@ -90,7 +91,7 @@ async def run_attached(invocation: Invocation, supervisor: Supervisor, store: Cl
         _report_end(record, status)
 
     try:
-        _announce(invocation, supervisor, is_new=is_new)
+        _announce(invocation, supervisor, store, is_new=is_new)
         note("Ctrl-C ends it.")
         await supervisor.watch(report)
     except asyncio.CancelledError:
@@ -114,13 +115,16 @@ async def _start(supervisor: Supervisor, store: ClusterStore) -> None:
         await supervisor.start()
 
 
-def _announce(invocation: Invocation, supervisor: Supervisor, *, is_new: bool) -> None:
+def _announce(invocation: Invocation, supervisor: Supervisor, store: ClusterStore, *, is_new: bool) -> None:
     emit_processes(invocation, [(record, state_of(record)) for record in supervisor.records])
     bootstrap = ",".join(supervisor.coordinators)
-    is_found = bootstrap == known_bootstrap() or supervisor.coordinators[0] in DEFAULT_BOOTSTRAP.split(",")
-    where = "" if is_found else f" --bootstrap {bootstrap}"
+    admin = admin_options(store.data_dir)
+    is_default = not admin and supervisor.coordinators[0] in DEFAULT_BOOTSTRAP.split(",")
+    is_found = is_default or bootstrap == known_bootstrap()
+    where = "" if is_found else f" --bootstrap {bootstrap}{as_flags(admin)}"
     words = "topic create flights" if is_new else "topic list"
     note(f"The cluster is ready. Try {typed(words + where)}.")
+    note(how_to_connect(bootstrap, admin) if admin else PLAINTEXT)
 
 
 def _report_end(record: ProcessRecord, status: int | None) -> None:

@@ -3,18 +3,18 @@ processes are of this version."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from streamctl.output import note
 
 
-async def upgrade(coordinators: Sequence[str]) -> None:
+async def upgrade(coordinators: Sequence[str], admin_files: Mapping[str, str]) -> None:
     """Say what changed, or why nothing did. The cluster works on either way."""
-    from streamkeep import Admin
+    from streamkeep import Admin, Tls
     from streamkeep.errors import StreamkeepError
 
     try:
-        async with Admin(list(coordinators)) as admin:
+        async with Admin(list(coordinators), tls=Tls(**admin_files) if admin_files else None) as admin:
             done = await admin.upgrade_features()
     except StreamkeepError as error:
         note(f"The cluster stays at its feature level: {error}")

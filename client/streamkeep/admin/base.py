@@ -14,8 +14,10 @@ from streamkeep.coordinators import Whom
 from streamkeep.leader_calls import Item
 from streamkeep.security import Credentials, Tls
 from streamkeep_common.errors import raise_if_error
+from streamkeep_common.methods import WHO_AM_I
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network, UnaryMethod
+from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -61,6 +63,12 @@ class AdminBase:
         """Close the connections, unless they are a shared client's."""
         if self._owns_client:
             await self._client.close()
+
+    async def who_am_i(self) -> WhoAmIResponse:
+        """The `principal` that the cluster takes this client for, and by which `mechanism`."""
+        return await self._client.coordinators.ask(
+            Whom.STRANGERS_TOO, WHO_AM_I, WhoAmIRequest(), timeout_s=self._timeout_s
+        )
 
     async def _ask(self, whom: Whom, method: UnaryMethod[Q, R], request: Q) -> R:
         """The answer of a coordinator that does not say, in `error`, that as a whole it cannot give one."""

@@ -67,6 +67,8 @@ class Admin(Handle):
         """Close the connections, unless they are a shared client's."""
         self._leave(self._on_loop.close)
 
+    who_am_i = _blocking(AsyncioAdmin.who_am_i)
+
     # --- topics ---
 
     create_topic = _blocking(AsyncioAdmin.create_topic)

@@ -25,7 +25,7 @@ from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.launch import launch, readiness
 from streamkeep_local.plan import BROKER, COORDINATOR, ClusterPlan, plan_cluster
 from streamkeep_local.processes import Handle, reap, state_of
-from streamkeep_local.security import issue_certificates, secured, tls_files
+from streamkeep_local.security import secured, tls_files
 from streamkeep_local.store import ClusterStore
 from streamkeep_local.supervisor import Supervisor
 
@@ -80,7 +80,6 @@ class ProcessServers:
         (coordinators, brokers), (coordinator_settings, broker_settings) = self._counts, self._settings
         plan = plan_cluster(folder, coordinators=coordinators, brokers=brokers, port_base=0)
         if self._is_secure:
-            issue_certificates(folder)
             plan, self.tls = secured(plan), Tls(**tls_files(folder))
         return plan.with_settings({COORDINATOR: coordinator_settings, BROKER: broker_settings})
 

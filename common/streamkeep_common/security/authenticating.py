@@ -52,6 +52,7 @@ class AuthenticatingChannel:
         self._logging_in = asyncio.Lock()
         self._failure: RpcError | None = None
         self._openings = Openings()
+        self._is_closed = False
 
     async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
         try:
@@ -61,9 +62,12 @@ class AuthenticatingChannel:
             raise RpcError(Status.DEADLINE_EXCEEDED, f"no answer within {timeout_s} s") from None
 
     def open(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
+        if self._is_closed:
+            raise RpcError(Status.CANCELLED, "the channel is closed")
         return self._openings.start(self._open(method))
 
     async def close(self) -> None:
+        self._is_closed = True
         self._openings.cancel()
         await self._inner.close()
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any, Final
 
-from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN, WHO_AM_I
+from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
 from streamkeep_common.seams import (
     CallInfo,
     Clock,
@@ -31,7 +31,6 @@ from streamkeep_common.security.passwords import LoginStream
 from streamkeep_common.security.refusal_log import RefusalLog
 from streamkeep_common.security.revocation import Revocations
 from streamkeep_common.settings.listeners import ListenerSettings
-from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
 
 MAX_AUDITED_NAME: Final = 255
 
@@ -54,9 +53,8 @@ class SecuredListener:
 
     async def start(self, network: Network, services: Sequence[Service]) -> None:
         """Raises OSError if the address or the TLS files cannot be had."""
-        own = Service(AUTHENTICATION_SERVICE, {WHO_AM_I: _who_am_i}, {})
         login = Service(AUTHENTICATION_SERVICE, {}, {LOGIN: self._log_in})
-        guarded = [*map(self._guard, (*services, own)), login]
+        guarded = [*map(self._guard, services), login]
         self._listener = await network.serve(self._settings.listen, guarded, self._tls())
 
     async def stop(self, grace_s: float) -> None:
@@ -144,7 +142,3 @@ class _AuthenticatedStream:
 def _lift_limits(info: CallInfo) -> None:
     if info.connection is not None:
         info.connection.admit()
-
-
-async def _who_am_i(_request: WhoAmIRequest, info: CallInfo) -> WhoAmIResponse:
-    return WhoAmIResponse(principal=info.principal, mechanism=info.mechanism)

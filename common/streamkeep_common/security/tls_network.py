@@ -58,7 +58,7 @@ class TlsNetwork:
         now_s = asyncio.get_running_loop().time
         until_s, made_with, cause = self._diagnoses.get(address, (0.0, None, ""))
         if made_with is not loaded or now_s() >= until_s:
-            cause = await diagnose(address, loaded.context)
+            cause = await diagnose(address, loaded)
             self._diagnoses[address] = now_s() + DIAGNOSIS_S, loaded, cause
         return cause
 

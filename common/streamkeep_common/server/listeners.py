@@ -9,11 +9,13 @@ from functools import partial
 
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image import ClusterImage
-from streamkeep_common.seams import Listener, Network, Service
+from streamkeep_common.methods import AUTHENTICATION_SERVICE, WHO_AM_I
+from streamkeep_common.seams import CallInfo, Listener, Network, Service
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.security.accounts import Accounts, NoAccounts
 from streamkeep_common.server.listener_view import ListenerView
 from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
+from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
 from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
 
 _logger = logging.getLogger(__name__)
@@ -41,6 +43,7 @@ class Listeners:
     ) -> None:
         """Serve on each; `image` is what this server knows of the cluster. OSError if one cannot be had."""
         default, *further = settings
+        services = [*services, Service(AUTHENTICATION_SERVICE, {WHO_AM_I: _who_am_i}, {})]
         is_secured = default.names_servers or any(each.serves_tls for each in settings)
         serve = partial(_serve_secured, accounts or NoAccounts()) if is_secured else _serve_open
         try:
@@ -74,3 +77,7 @@ async def _serve_secured(
     listener = SecuredListener(settings, accounts, RealClock())
     await listener.start(network, services)
     return listener
+
+
+async def _who_am_i(_request: WhoAmIRequest, info: CallInfo) -> WhoAmIResponse:
+    return WhoAmIResponse(principal=info.principal, mechanism=info.mechanism)

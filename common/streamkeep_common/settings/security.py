@@ -8,7 +8,7 @@ from dataclasses import dataclass, fields
 from typing import Any, Literal
 
 from streamkeep_common.seams.network import ANONYMOUS
-from streamkeep_common.seams.tls.files import Tls
+from streamkeep_common.seams.tls.files import HOST_NAME, Tls
 from streamkeep_common.settings.common import Entry
 from streamkeep_common.settings.types import Choice, Text, Words, duration
 
@@ -101,6 +101,12 @@ LISTENER_SECURITY: tuple[Entry, ...] = (
 
 SERVER_SECURITY: tuple[Entry, ...] = (
     *LISTENER_SECURITY,
+    (
+        "tls_server_name",
+        Text(),
+        "",
+        "The name that other servers' certificates must have; empty = the host that is called.",
+    ),
     ("broker_principals", Principals(), "", "The certificates that may register as brokers and replicate."),
     ("coordinator_principals", Principals(), "", "The certificates that may take part in the quorum."),
     ("oidc_issuer", _LONG_TEXT, "", "The `iss` claim that tokens must have."),
@@ -141,6 +147,7 @@ class SecuritySettings:
     tls_client_certificate: Literal["requested", "required"] = "requested"
     authentication: str = "anonymous"
     certificate_principal: str = "cn"
+    tls_server_name: str = ""
     broker_principals: tuple[str, ...] = ()
     coordinator_principals: tuple[str, ...] = ()
     oidc_issuer: str = ""
@@ -175,7 +182,10 @@ class SecuritySettings:
     @property
     def tls_files(self) -> Tls:
         return Tls(
-            ca_file=self.tls_ca_file, certificate_file=self.tls_certificate_file, key_file=self.tls_key_file
+            ca_file=self.tls_ca_file,
+            certificate_file=self.tls_certificate_file,
+            key_file=self.tls_key_file,
+            server_name=self.tls_server_name,
         )
 
     @property
@@ -211,6 +221,10 @@ def listener_faults(settings: SecuritySettings) -> Iterator[str]:
         yield "tls_client_certificate=required needs tls_mode=require"
     if settings.asks_for_certificate and not settings.tls_ca_file:
         yield "client certificates need tls_ca_file"
+    if settings.tls_server_name and not HOST_NAME.fullmatch(settings.tls_server_name):
+        yield "tls_server_name is not a host name"
+    if "scram" in settings.mechanisms and not settings.broker_principals:
+        yield "scram needs broker_principals: only those are sent the users' verifiers"
     if "oidc" in settings.mechanisms:
         if not (settings.oidc_issuer and settings.oidc_audience and settings.oidc_jwks):
             yield "authentication by oidc needs oidc_issuer, oidc_audience and oidc_jwks"

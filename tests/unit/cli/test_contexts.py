@@ -153,7 +153,7 @@ def test_names_that_are_misspelt_are_told_of_and_those_of_a_newer_version_are_no
     config_home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (config_home / "streamkeep").mkdir(parents=True)
-    text = 'current = "a"\ncolour = 1\n[contexts.a]\nbootstrap = "a:1"\nDanger = true\ntls = "on"\n'
+    text = 'current = "a"\ncolour = 1\n[contexts.a]\nbootstrap = "a:1"\nDanger = true\nproxy = "on"\n'
     config_path().write_text(text)
     invocation = Invocation()
     for _ in range(2):

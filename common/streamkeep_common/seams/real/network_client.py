@@ -138,7 +138,8 @@ def _dial(address: str, tls: TlsContexts | None) -> grpc.aio.Channel:
         return grpc.aio.insecure_channel(address, options=CLIENT_OPTIONS)
     loaded = tls.current()
     credentials = grpc.ssl_channel_credentials(loaded.authorities, loaded.key, loaded.certificate)
-    return grpc.aio.secure_channel(address, credentials, options=CLIENT_OPTIONS)
+    name = [("grpc.ssl_target_name_override", loaded.server_name)] if loaded.server_name else []
+    return grpc.aio.secure_channel(address, credentials, options=[*CLIENT_OPTIONS, *name])
 
 
 def _raw_write(call: grpc.aio.StreamStreamCall[Any, Any]) -> Callable[[bytes], Awaitable[None]]:

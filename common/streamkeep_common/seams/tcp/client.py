@@ -16,7 +16,6 @@ from streamkeep_common.seams.tcp.addresses import hang_up, resolve
 from streamkeep_common.seams.tcp.frames import Frame, FrameError, Kind
 from streamkeep_common.seams.tcp.stream import StreamEnd
 from streamkeep_common.seams.tls.contexts import TlsContexts
-from streamkeep_common.seams.tls.layer import TlsLayer
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -121,8 +120,8 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
                 return
 
     def _protocol(self) -> asyncio.BufferedProtocol:
-        tls, host = self._endpoint.tls, self._endpoint.address.rpartition(":")[0]
-        return self if tls is None else TlsLayer(self, tls.current().context, host.strip("[]"))
+        tls = self._endpoint.tls
+        return self if tls is None else tls.current().connect(self, self._endpoint.address)
 
     async def _connected(self) -> None:
         """Return when the connection is made, or has failed. Cancelling this does not cancel that."""

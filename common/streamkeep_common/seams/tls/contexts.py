@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import ssl
-from dataclasses import astuple, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NoReturn
 
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams.tls.files import Tls
+from streamkeep_common.seams.tls.layer import TlsLayer
 
 _logger = get_logger(__name__)
 
@@ -25,6 +27,11 @@ class LoadedTls:
     authorities: bytes | None
     certificate: bytes | None
     key: bytes | None = field(repr=False)
+    server_name: str | None
+
+    def connect(self, inner: asyncio.BufferedProtocol, address: str) -> TlsLayer:
+        """The protocol for a new connection to host:port."""
+        return TlsLayer(inner, self.context, self.server_name or address.rpartition(":")[0].strip("[]"))
 
 
 class TlsContexts:
@@ -50,7 +57,10 @@ class TlsContexts:
         return self._loaded
 
     def _current_stamps(self) -> list[object]:
-        return [_stamp(Path(each)) for each in astuple(self._files) if each]
+        files = self._files
+        return [
+            _stamp(Path(each)) for each in (files.ca_file, files.certificate_file, files.key_file) if each
+        ]
 
     def _load(self) -> LoadedTls:
         files = self._files
@@ -63,7 +73,7 @@ class TlsContexts:
             context.load_default_certs()
         if files.certificate_file:
             _present(context, files.certificate_file, files.key_file)
-        return LoadedTls(context, authorities, certificate, key)
+        return LoadedTls(context, authorities, certificate, key, files.server_name)
 
     def _new_context(self) -> ssl.SSLContext:
         if self._verify_clients is None:

@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from typing import Final, cast
 
-from streamkeep_common.seams.tls.layer import TlsLayer
+from streamkeep_common.seams.tls.contexts import LoadedTls
 
 TIMEOUT_S: Final = 1.0
 
@@ -26,16 +26,14 @@ _CAUSES: Final = {
 """By the end of OpenSSL's name for the error."""
 
 
-async def diagnose(address: str, context: ssl.SSLContext) -> str:
+async def diagnose(address: str, tls: LoadedTls) -> str:
     """Why a handshake fails; empty if it works, or if the server cannot be reached."""
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
     probe, loop = _Probe(), asyncio.get_running_loop()
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            transport, _ = await loop.create_connection(
-                lambda: TlsLayer(probe, context, host), host, int(port)
-            )
+            transport, _ = await loop.create_connection(lambda: tls.connect(probe, address), host, int(port))
             try:
                 await probe.is_over.wait()
             finally:

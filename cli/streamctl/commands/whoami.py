@@ -1,0 +1,20 @@
+"""`streamctl whoami`."""
+
+from __future__ import annotations
+
+import click
+
+from streamctl.invocation import Invocation, cluster_options, pass_invocation
+from streamctl.output import Table, emit
+
+
+@click.command()
+@cluster_options
+@pass_invocation
+def whoami(invocation: Invocation) -> None:
+    """Check the credentials, and show the principal that ACLs know them by."""
+    from streamctl.cluster import ask
+
+    caller = ask(invocation, lambda cluster: cluster.admin.who_am_i())
+    data = {"principal": caller.principal, "mechanism": caller.mechanism}
+    emit(invocation, data, Table(("PRINCIPAL", "MECHANISM"), [(caller.principal, caller.mechanism)]))

@@ -1,0 +1,81 @@
+"""With which TLS files and credentials a command connects.
+
+The sources rank as they do for the cluster: flags, `--context`, the environment, then the context in use or
+the development cluster. No flag and no context holds a secret, only the path of its file.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections import ChainMap
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import click
+
+from streamctl.contexts.target import find_target
+from streamctl.interrupts import raising_on_signals
+from streamctl.invocation import Invocation
+from streamkeep.security import CREDENTIAL_OPTIONS, VARIABLES, ClientSecurity, options_in
+
+_PASSWORDS = {"password", "password_file"}
+_IDENTITIES = {"user", "token", "token_file", "certificate_file"}
+
+
+def security_of(invocation: Invocation) -> ClientSecurity:
+    """Asks once for a missing password, on a terminal. Raises UsageError."""
+    stored, environment = find_target(invocation).security, options_in(os.environ)
+    others = (stored, environment) if "context" in invocation.said else (environment, stored)
+    options = _merged([invocation.security, *others])
+    if _lacks_password(options):
+        options["password"] = invocation.security["password"] = _prompt(invocation, options["user"])
+    return _checked(options)
+
+
+def to_store(flags: Mapping[str, str]) -> dict[str, str]:
+    """For a context, which is used from any directory. Raises UsageError."""
+    _checked({**flags, "password": "given later"} if _lacks_password(flags) else flags)
+    paths = {name: Path(value).absolute() for name, value in flags.items() if name.endswith("_file")}
+    for path in paths.values():
+        if not path.is_file():
+            raise click.UsageError(f"there is no file {path}")
+    return {name: str(paths.get(name, value)) for name, value in flags.items()}
+
+
+def _merged(sources: Sequence[Mapping[str, str]]) -> dict[str, str]:
+    """Each TLS option from the first source that has it, and credentials from the first to name an identity.
+
+    The password may come from any source that is not another user's. One that outranks the identity is kept
+    even without a user, so that the mistake is reported and the command does not run as somebody else.
+    """
+    options = {
+        name: value for name, value in ChainMap(*map(dict, sources)).items() if name not in CREDENTIAL_OPTIONS
+    }
+    rank = next((rank for rank, each in enumerate(sources) if each.keys() & _IDENTITIES), len(sources) - 1)
+    options |= {name: sources[rank][name] for name in sources[rank].keys() & _IDENTITIES}
+    user = options.get("user")
+    for each in sources if user else sources[: rank + 1]:
+        if each.keys() & _PASSWORDS and each.get("user", user) == user:
+            return options | {name: each[name] for name in each.keys() & _PASSWORDS}
+    return options
+
+
+def _lacks_password(options: Mapping[str, str]) -> bool:
+    return "user" in options and not options.keys() & _PASSWORDS
+
+
+def _prompt(invocation: Invocation, user: str) -> str:
+    if not (invocation.may_prompt and sys.stderr.isatty()):
+        raise click.UsageError(
+            f"user {user} needs a password: give --password-file or {VARIABLES['password']}"
+        )
+    with raising_on_signals():
+        return str(click.prompt(f"Password of {user}", hide_input=True, err=True))
+
+
+def _checked(options: Mapping[str, str]) -> ClientSecurity:
+    try:
+        return ClientSecurity.from_options(options)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
