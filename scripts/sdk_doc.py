@@ -54,7 +54,7 @@ PARTS: dict[str, list[str]] = {
         *("Consumer", "TopicPartition", "AtTime", "CommittedOffset", "Record", "ConsumedBatch"),
         *("ConsumerInterceptor", "ConsumerMetrics"),
     ],
-    "Administration": ["Admin"],
+    "Administration": ["Admin", "Acl", "AccessDecision", "Quota"],
     "One client for several": ["Client"],
     "TLS and credentials": ["Tls", "Password", "Token"],
 }

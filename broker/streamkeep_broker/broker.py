@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 
+from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.log.compaction.heavy_work import HeavyWork
 from streamkeep_broker.log.directory import LogDirectory
 from streamkeep_broker.log.manager import LogManager
@@ -18,28 +19,19 @@ from streamkeep_broker.replication.catching_up import CatchingUp
 from streamkeep_broker.replication.leaving import Leaving
 from streamkeep_broker.replication.replicas import Replicas
 from streamkeep_broker.services.budget import Budget
-from streamkeep_broker.services.fetch import FetchService
-from streamkeep_broker.services.group_hosting import GroupHosting
-from streamkeep_broker.services.log_dirs import LogDirsService
-from streamkeep_broker.services.offsets import OffsetsService
-from streamkeep_broker.services.produce import ProduceService
-from streamkeep_broker.services.producers import ProducersService
-from streamkeep_broker.services.replica_hashes import ReplicaHashesService
-from streamkeep_broker.services.replicate import ReplicateService
-from streamkeep_broker.services.service import broker_service, replication_service
-from streamkeep_broker.services.transaction_hosting import TransactionHosting
 from streamkeep_broker.streams import AutoResetEvent, cancel, run_watched
+from streamkeep_common.access.control import AccessControl
 from streamkeep_common.coordinators import CoordinatorAddresses
-from streamkeep_common.errors import ShuttingDownError, to_proto
+from streamkeep_common.errors import ShuttingDownError
 from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL, ImageDelta
 from streamkeep_common.limits import ID_BYTES
-from streamkeep_common.seams import Clock, Disk, Listener, Network, Service, Workers
+from streamkeep_common.seams import Clock, Disk, Listener, Network, Workers
 from streamkeep_common.server.listeners import Listeners
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.server.readiness import readiness
 from streamkeep_common.server.settings_service import settings_service
 from streamkeep_common.settings import BROKER_SETTINGS, BrokerSettings, Origin
-from streamkeep_proto.v1.broker_pb2 import ONLINE, Closing
+from streamkeep_proto.v1.broker_pb2 import ONLINE
 from streamkeep_proto.v1.coordinator_pb2 import BrokerHeartbeat, BrokerRegistered, RegisterBroker
 from streamkeep_proto.v1.replication_pb2 import FollowerHello
 
@@ -93,17 +85,35 @@ class Broker:
         self._leaving = self._make_leaving()
         self.budget = self._make_budget()
         self._show_metrics()
-        self._make_services()
+        self._access = self._make_access(metrics, disk, workers)
+        self._services = self._make_services()
 
-    def _make_services(self) -> None:
-        self._producers = ProducersService(
-            allocate_block=self.session.allocate_producer_ids, partitions=self.partitions
+    def _make_access(self, metrics: Metrics, disk: Disk, workers: Workers) -> AccessControl:
+        return AccessControl(
+            f"broker {self.settings.id}",
+            self.settings,
+            image=lambda: self.watch.image,
+            is_loaded=lambda: self._begun_at is not None,
+            clock=self._clock,
+            disk=disk,
+            workers=workers,
+            metrics=metrics,
         )
-        self._transactions = self._make_transactions()
-        self._produce = self._make_produce_service()
-        self._fetch = self._make_fetch_service()
-        self._replicate = self._make_replicate_service()
-        self._groups = self._make_groups()
+
+    def _make_services(self) -> BrokerServices:
+        return BrokerServices(
+            settings=self.settings,
+            logs=self.logs,
+            partitions=self.partitions,
+            session=self.session,
+            budget=self.budget,
+            access=self._access,
+            metrics=self.metrics,
+            network=self._network,
+            clock=self._clock,
+            rng=self._rng,
+            on_failure=self._on_failure,
+        )
 
     def _make_logs(self, disk: Disk, workers: Workers, heavy_work: HeavyWork | None) -> LogManager:
         return LogManager(
@@ -176,56 +186,6 @@ class Broker:
         self.logs.on_flush = self.metrics.flushed
         self.metrics.watch_heavy_work(self.logs.cleaner, self.logs.scrubber)
 
-    def _make_produce_service(self) -> ProduceService:
-        return ProduceService(
-            partitions=self.partitions,
-            hosts=self._transactions.calls,
-            budget=self.budget,
-            clock=self._clock,
-            unconfirmed=lambda: self.session.unconfirmed,
-            observer=self.metrics,
-        )
-
-    def _make_fetch_service(self) -> FetchService:
-        return FetchService(
-            partitions=self.partitions,
-            clock=self._clock,
-            unconfirmed=lambda: self.session.unconfirmed,
-            observer=self.metrics,
-        )
-
-    def _make_replicate_service(self) -> ReplicateService:
-        return ReplicateService(
-            partitions=self.partitions,
-            clock=self._clock,
-            broker_id=self.settings.id,
-            cluster_id=lambda: self.logs.cluster_id or "",
-            window_bytes=self.settings.replication_window_bytes,
-            catch_up_rate_bytes=self.settings.replication_catch_up_rate_bytes,
-            observer=self.metrics.replicas,
-        )
-
-    def _make_transactions(self) -> TransactionHosting:
-        return TransactionHosting(
-            self.settings,
-            partitions=self.partitions,
-            next_producer_id=self._producers.next_id,
-            network=self._network,
-            clock=self._clock,
-            rng=self._rng,
-            on_failure=self._on_failure,
-        )
-
-    def _make_groups(self) -> GroupHosting:
-        return GroupHosting(
-            self.settings,
-            partitions=self.partitions,
-            session=self.session,
-            abort_transaction=self._transactions.calls.abort_for_group,
-            clock=self._clock,
-            on_failure=self._on_failure,
-        )
-
     @property
     def address(self) -> str:
         """host:port where it serves, once started."""
@@ -240,19 +200,27 @@ class Broker:
         try:
             await self.logs.start()
             self._started.push_async_callback(self.logs.stop)
-            services, listeners = self._services(), self.settings.all_listeners
-            await self._listeners.start(self._network, listeners, services, lambda: self.watch.image)
-            self._started.push_async_callback(self._transactions.stop)
+            self._access.start()
+            self._started.push_async_callback(self._access.stop)
+            services = self._services.guarded(
+                settings_service(BROKER_SETTINGS, self.settings, self._origins),
+                readiness(lambda: self.is_ready),
+            )
+            listeners = self.settings.all_listeners
+            await self._listeners.start(
+                self._network, listeners, services, lambda: self.watch.image, self._access
+            )
+            self._started.push_async_callback(self._services.transactions.stop)
             self._started.push_async_callback(self._close_streams, self._listeners)
             self.replicas.start()
             self._started.push_async_callback(self.replicas.stop, self.settings.stop_timeout_ms / 2000)
-            self._started.push_async_callback(self._groups.stop)
+            self._started.push_async_callback(self._services.groups.stop)
             self.session.start()
             self._started.push_async_callback(self.session.stop)
             self._started.push_async_callback(self.watch.stop)
             await self.session.unfenced.wait()
             self._started.push_async_callback(self._leaving.leave)
-            for work in (self._producers.prefetch_ids(), self._groups.host.run(), self._transactions.run()):
+            for work in self._services.background_work():
                 self._started.push_async_callback(cancel, run_watched(work, self._on_failure))
         except Exception:
             await self.stop()
@@ -274,11 +242,7 @@ class Broker:
     async def _close_streams(self, listener: Listener) -> None:
         """Answer what waits; when the disk takes too long, say so instead; then end every stream."""
         stopping = ShuttingDownError(f"broker {self.settings.id} is stopping")
-        closing = Closing(error=to_proto(stopping), coordinators=self._coordinators.known)
-        self._produce.close(closing)
-        self._fetch.close(closing)
-        self._replicate.close(closing)
-        self._groups.service.close(stopping)
+        self._services.close(stopping, self._coordinators.known)
         grace_s = self.settings.stop_timeout_ms / 1000
         give_up = asyncio.get_running_loop().call_later(grace_s / 2, self.partitions.resign_all, stopping)
         try:
@@ -376,25 +340,6 @@ class Broker:
         else:
             self._catching_up.image_changed(delta)
             self.metrics.replicas.image_changed(delta, self.settings.id)
-        self._transactions.image_changed(self.watch.image)
-        self._groups.image_changed(self.watch.image)
+        self._services.image_changed(delta)
         if self.session.fenced:
             self.session.report()
-
-    def _services(self) -> Sequence[Service]:
-        clients = broker_service(
-            produce=self._produce,
-            fetch=self._fetch,
-            offsets=OffsetsService(partitions=self.partitions),
-            producers=self._producers,
-            log_dirs=LogDirsService(logs=self.logs),
-        )
-        hashes = ReplicaHashesService(partitions=self.partitions, logs=self.logs)
-        return (
-            clients,
-            self._groups.service.service(),
-            self._transactions.service(self._groups.host),
-            replication_service(replicate=self._replicate, hashes=hashes),
-            settings_service(BROKER_SETTINGS, self.settings, self._origins),
-            readiness(lambda: self.is_ready),
-        )

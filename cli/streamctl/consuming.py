@@ -129,17 +129,32 @@ async def read_spans(
     """
     await consumer.assign(starts)
     async with aclosing(consumer.batches(until=stops)) as batches:
-        while not sink.is_full and (batch := await _next(batches, stall_timeout_s)) is not None:
+        while not sink.is_full and (batch := await _next(consumer, batches, stall_timeout_s)) is not None:
             await sink.take(batch)
 
 
-async def _next(batches: AsyncIterator[ConsumedBatch], timeout_s: float) -> ConsumedBatch | None:
-    """None at the end."""
+async def _next(
+    consumer: Consumer, batches: AsyncIterator[ConsumedBatch], timeout_s: float
+) -> ConsumedBatch | None:
+    """None at the end. Waiting for a quota is no stall."""
+    loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
+
+    def expire_unless_throttled(known_ms: int) -> None:
+        nonlocal timer
+        if (throttled_ms := consumer.metrics().throttled_ms) > known_ms:
+            timer = loop.call_later(timeout_s, expire_unless_throttled, throttled_ms)
+        else:
+            scope.reschedule(loop.time())
+
+    timer = loop.call_later(timeout_s, expire_unless_throttled, 0)
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(None) as scope:
             return await anext(batches, None)
     except TimeoutError:
         raise stalled(f"for {timeout_s:g} s", "--timeout") from None
+    finally:
+        timer.cancel()
 
 
 def stalled(how_long: str, option: str) -> CommandError:

@@ -6,7 +6,8 @@ Owns the way from an exception to an exit code. Commands raise `CommandError` or
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from enum import IntEnum
 from typing import TYPE_CHECKING
 
@@ -36,7 +37,17 @@ class CommandError(click.ClickException):
         self.exit_code = code  # type: ignore[misc]  # click declares it for the class; each failure has its own
 
 
+@contextmanager
+def usage_errors() -> Iterator[None]:
+    """Reports the ValueError of a check of arguments as a usage error."""
+    try:
+        yield
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+
+
 _NOT_FOUND = (
+    "UNKNOWN_USER",
     "UNKNOWN_TOPIC",
     "UNKNOWN_PARTITION",
     "UNKNOWN_BROKER",

@@ -50,6 +50,14 @@ COMMANDS = {
         "Look at coordinators and brokers; make a cluster, or upgrade it.",
     ),
     "quorum": LazyCommand("streamctl.commands.quorum:quorum", "Show and change the quorum of coordinators."),
+    "user": LazyCommand(
+        "streamctl.commands.user:user", "Create, list and delete users, and change their passwords."
+    ),
+    "acl": LazyCommand("streamctl.commands.acl:acl", "List, add, remove and check access rules."),
+    "quota": LazyCommand(
+        "streamctl.commands.quota:quota",
+        "Limit the bytes, requests and connections of principals and client ids.",
+    ),
     "context": LazyCommand(
         "streamctl.commands.context:context", "Name clusters, and choose the one that commands speak to."
     ),

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TypeAlias
 
+from streamctl.access_shapes import ACCESS_SHAPES
 from streamctl.connecting.shapes import CONNECT_SHAPES
 
 Shape: TypeAlias = "str | list[Shape] | Mapping[str, Shape]"
@@ -361,6 +362,7 @@ SHAPES: Mapping[str, Shape] = {
         "security": {"<option>": "text"},
         "file": "text",
     },
+    **ACCESS_SHAPES,
     "bench produce": _bench("acknowledged"),
     "bench consume": _bench("batch"),
     "bench latency": _bench("acknowledged", "read"),

@@ -21,6 +21,7 @@ import typing
 
 if typing.TYPE_CHECKING:
     from streamkeep import errors
+    from streamkeep.admin.access import AccessDecision
     from streamkeep.admin.admin import Admin
     from streamkeep.client import Client
     from streamkeep.consumer.consumer import Consumer
@@ -38,8 +39,11 @@ if typing.TYPE_CHECKING:
     from streamkeep.producer.transaction import Transaction
     from streamkeep.security import Password, Tls, Token
     from streamkeep.topic_partition import TopicPartition
+    from streamkeep_common.image.access import Acl, Quota
 
 _MODULES = {
+    "AccessDecision": "streamkeep.admin.access",
+    "Acl": "streamkeep_common.image.access",
     "Admin": "streamkeep.admin.admin",
     "AtTime": "streamkeep.offsets",
     "Client": "streamkeep.client",
@@ -55,6 +59,7 @@ _MODULES = {
     "ProducerInterceptor": "streamkeep.producer.interceptors",
     "ProducerMetrics": "streamkeep.producer.metrics",
     "ProducerRecord": "streamkeep.producer.record",
+    "Quota": "streamkeep_common.image.access",
     "Record": "streamkeep.consumer.records",
     "RecordMetadata": "streamkeep.producer.delivery",
     "StreamkeepError": "streamkeep.errors",
@@ -66,6 +71,8 @@ _MODULES = {
 }
 
 __all__ = [
+    "AccessDecision",
+    "Acl",
     "Admin",
     "AtTime",
     "Client",
@@ -81,6 +88,7 @@ __all__ = [
     "ProducerInterceptor",
     "ProducerMetrics",
     "ProducerRecord",
+    "Quota",
     "Record",
     "RecordMetadata",
     "StreamkeepError",

@@ -6,7 +6,9 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
 
+from streamkeep_common.access.control import AccessControl
 from streamkeep_common.errors import InvalidSettingError
+from streamkeep_common.image import ClusterImage
 from streamkeep_common.seams import Clock, Disk, Network, Service, Worker, Workers
 from streamkeep_common.server.listeners import Listeners
 from streamkeep_common.server.metrics import Metrics
@@ -23,10 +25,13 @@ from streamkeep_coordinator.quorum.participation import Participation
 from streamkeep_coordinator.quorum.shell import Dependencies, InitialMembers, QuorumShell, QuorumTimes
 from streamkeep_coordinator.raft import LostEntriesError
 from streamkeep_coordinator.recovery import Found, may_create_cluster, recover
+from streamkeep_coordinator.services.access import AccessService
+from streamkeep_coordinator.services.access_rules import COORDINATOR_RULES
 from streamkeep_coordinator.services.admin import AdminService
 from streamkeep_coordinator.services.describe import Describer
 from streamkeep_coordinator.services.metadata import MetadataService
 from streamkeep_coordinator.services.quorum import QuorumService
+from streamkeep_coordinator.services.reads import Reads
 from streamkeep_coordinator.services.session import SessionService
 from streamkeep_coordinator.sessions import SessionTimes
 from streamkeep_coordinator.snapshotter import Snapshotter
@@ -81,6 +86,19 @@ class Coordinator:
         self._listener: Listeners | None = None
         self._participation: Participation | None = None
         self._is_stopping = False
+        self._access = self._make_access(metrics)
+
+    def _make_access(self, metrics: Metrics) -> AccessControl:
+        return AccessControl(
+            f"coordinator {self._settings.id}",
+            self._settings,
+            image=lambda: ClusterImage() if self._images is None else self._images.committed,
+            is_loaded=lambda: self._participation is not None and self._participation.has_caught_up,
+            clock=self._clock,
+            disk=self._disk,
+            workers=self._workers,
+            metrics=metrics,
+        )
 
     @property
     def address(self) -> str:
@@ -128,8 +146,12 @@ class Coordinator:
         await quorum.wait_if_only_voter(ALONE_S)
 
     async def _listen(self, services: Sequence[Service], images: Images, quorum: QuorumShell) -> None:
+        self._access.start()
+        services = self._access.guard(services, COORDINATOR_RULES)
         listeners = self._listener = Listeners()
-        await listeners.start(self._network, self._settings.all_listeners, services, lambda: images.committed)
+        await listeners.start(
+            self._network, self._settings.all_listeners, services, lambda: images.committed, self._access
+        )
         quorum.local.address = self._own_address(listeners.address)
         quorum.local.listeners = listeners.further
 
@@ -157,6 +179,7 @@ class Coordinator:
             await self._quorum.stop()
         if self._snapshotter is not None:
             await self._snapshotter.close()
+        await self._access.stop()
         for worker in self._started:
             await worker.close()
         if self._storage is not None:
@@ -240,6 +263,7 @@ class Coordinator:
             AdminService(
                 controller, quorum.driver, describer, self._rng, defaults=defaults, active_tasks=active_tasks
             ).service(),
+            AccessService(controller, Reads(controller, quorum.driver), settings).service(),
             sessions.service(),
             quorum.service(),
             QuorumService(quorum.membership_manager, quorum.driver).service(),

@@ -146,7 +146,7 @@ class TransactionScenario(group_scenario.Scenario):
                 self.host.replay(PARTITION, _columns(records))
         self.host.loaded(PARTITION)
 
-    async def _next_producer_id(self):
+    async def _next_producer_id(self, _transactional_id):
         return next(self.producer_ids)
 
     async def _send_markers(self, record, missing):

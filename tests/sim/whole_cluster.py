@@ -60,6 +60,7 @@ class WholeCluster:
         coordinators: int = 1,
         brokers: int = 1,
         broker_settings: Mapping[str, str] | None = None,
+        coordinator_settings: Mapping[str, str] | None = None,
     ) -> None:
         self.simulation = simulation
         self.fabric = simulation.fabric
@@ -71,6 +72,7 @@ class WholeCluster:
         self.metrics: dict[int, Metrics] = {}
         """Of each broker's last incarnation."""
         self._broker_settings = broker_settings or {}
+        self._coordinator_settings = coordinator_settings or {}
         self._client_machine = simulation.machine("client")
 
     @property
@@ -93,6 +95,7 @@ class WholeCluster:
                 "listen": f"{host.name}:7101",
                 "data_dir": DATA,
                 "initial_members": ",".join(members),
+                **self._coordinator_settings,
             }
         )
 

@@ -69,7 +69,7 @@ def describe_group(
     subscriptions = [member.about.subscription for member in members]
     found = subscribed_topics(group, topics)
     named = {name for each in subscriptions for name in each.topics}
-    patterns = {each.pattern for each in subscriptions if each.pattern}
+    with_pattern = [member.about for member in members if member.about.subscription.pattern]
     return GroupInfo(
         group=group.name,
         state=state_of(group),
@@ -86,7 +86,9 @@ def describe_group(
         pending_transactions=sorted(
             {each for member in members for each in blocking_transactions(group, member)}
         ),
-        idle_patterns=sorted(each for each in patterns if not topics.matched(each)),
+        idle_patterns=sorted(
+            {each.subscription.pattern for each in with_pattern if not topics.matched(each)}
+        ),
     )
 
 

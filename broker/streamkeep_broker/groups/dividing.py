@@ -73,21 +73,29 @@ def choose_assignor(group: Group) -> str:
 
 
 def is_outdated(group: Group, topics: Topics) -> bool:
-    """Topics or partitions have come or gone since it was decided who gets what."""
+    """Topics or partitions have come or gone, or a member has lost access, since it was decided who gets
+    what."""
     shared = {partition for member in group.members.values() for partition in member.target}
     wanted = {
         (topic.topic_id, number)
         for topic in subscribed_topics(group, topics).values()
         for number in range(len(topic.partitions))
     }
-    return shared != wanted
+    return shared != wanted or any(_has_lost_access(each, topics) for each in group.members.values())
+
+
+def _has_lost_access(member: Member, topics: Topics) -> bool:
+    if not (member.about.principal and member.about.subscription.pattern):
+        return False
+    readable = {topic.topic_id for topic in topics.subscribed(member.about).values()}
+    return any(topic_id not in readable for topic_id, _ in member.target)
 
 
 def subscribed_topics(group: Group, topics: Topics) -> dict[str, TopicImage]:
     """By name, in order."""
     found: dict[str, TopicImage] = {}
     for member in group.members.values():
-        found.update(topics.subscribed(member.about.subscription))
+        found.update(topics.subscribed(member.about))
     return dict(sorted(found.items()))
 
 
@@ -97,7 +105,7 @@ def make_work(group: Group, topics: Topics) -> Work:
     members = sorted(
         group.members.values(), key=lambda each: (each.about.instance_id or each.member_id, each.member_id)
     )
-    reads = {each.member_id: topics.subscribed(each.about.subscription) for each in members}
+    reads = {each.member_id: topics.subscribed(each.about) for each in members}
     kinds = tuple(_kinds(group, topics, reads))
     racks = {each.member_id: each.about.rack for each in members if each.about.rack}
     return Work(

@@ -18,6 +18,7 @@ from streamkeep_broker.groups.offsets import expire
 from streamkeep_broker.groups.orphans import AbortTransaction
 from streamkeep_broker.groups.records import from_record
 from streamkeep_broker.groups.topics import Topics
+from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.errors import (
     GroupLoadingError,
     NotLeaderError,
@@ -61,8 +62,9 @@ class GroupHost:
         is_sure: Callable[[], bool],
         takeover_s: Callable[[], float],
         abort_transaction: AbortTransaction,
+        authorizer: Callable[[], Authorizer] | None = None,
     ) -> None:
-        self.topics = Topics()
+        self.topics = Topics(authorizer)
         self.clock = clock
         self._log = log
         self._rules = rules

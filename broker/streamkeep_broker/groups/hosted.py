@@ -127,7 +127,7 @@ class HostedGroups:
 
     # --- members ---
 
-    def join(self, request: JoinGroup, stream: MemberStream) -> None:
+    def join(self, request: JoinGroup, stream: MemberStream, principal: str = "", host: str = "") -> None:
         """A member, new or back."""
         check_join(request)
         if not self._is_sure():  # being accepted renews the member's session, as a heartbeat does
@@ -136,7 +136,12 @@ class HostedGroups:
         group = self.store.groups.get(name) or Group(name)
         replaced = group.instances.get(request.instance_id, member_id)
         timeout_ms = self._session_timeout_ms(request)
-        self.store.write(join(group, request, session_timeout_ms=timeout_ms, now_ms=self._clock.now_ms()))
+        now_ms = self._clock.now_ms()
+        self.store.write(
+            join(group, request, session_timeout_ms=timeout_ms, now_ms=now_ms, principal=principal, host=host)
+        )
+        if principal and request.subscription.pattern:  # Other ACLs may apply to it than when it last joined.
+            self._topics_are_due = True
         if replaced != member_id:
             self._dismiss(
                 name, replaced, FencedInstanceError(f"{request.instance_id} has joined {name} again")

@@ -60,7 +60,15 @@ def check_name(what: str, name: str) -> None:
         )
 
 
-def join(group: Group, request: JoinGroup, *, session_timeout_ms: int, now_ms: int) -> list[Change]:
+def join(
+    group: Group,
+    request: JoinGroup,
+    *,
+    session_timeout_ms: int,
+    now_ms: int,
+    principal: str = "",
+    host: str = "",
+) -> list[Change]:
     """A new member, or one that comes back: no changes if it is as it was."""
     about = ConsumerMemberRecord(
         instance_id=request.instance_id,
@@ -70,6 +78,8 @@ def join(group: Group, request: JoinGroup, *, session_timeout_ms: int, now_ms: i
         session_timeout_ms=session_timeout_ms,
         max_processing_ms=request.max_processing_ms,
         joined_ms=now_ms,
+        principal=principal,
+        host=host,
     )
     if group.record.protocol_type not in ("", CONSUMER) and group.members:
         raise InconsistentGroupProtocolError(

@@ -104,7 +104,7 @@ def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: 
     read = {
         topic.topic_id
         for member in group.members.values()
-        for topic in topics.subscribed(member.about.subscription).values()
+        for topic in topics.subscribed(member.about).values()
     }
     for topic in partitions:
         if topic.topic_id in read:
@@ -157,7 +157,7 @@ def expire(group: Group, topics: Topics, *, now_ms: int, retention_ms: int) -> l
 
 def _read_topics(group: Group, topics: Topics) -> Iterator[bytes]:
     for member in group.members.values():
-        for topic in topics.subscribed(member.about.subscription).values():
+        for topic in topics.subscribed(member.about).values():
             yield topic.topic_id
 
 

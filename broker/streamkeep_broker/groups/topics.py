@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from streamkeep_broker.groups.assignors import ASSIGNORS
+from streamkeep_common.authorization.authorizer import Authorizer
+from streamkeep_common.authorization.terms import READ, TOPIC
 from streamkeep_common.errors import InvalidGroupRequestError
-from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.image import SECURITY_FEATURE_LEVEL, ClusterImage, TopicImage
 from streamkeep_common.limits import MAX_SUBSCRIBED_TOPICS, MAX_TOPIC_PATTERN
+from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
 from streamkeep_proto.v1.groups_pb2 import Subscription
 
 MAX_PATTERN_MEMORY_BYTES = 1 << 20
@@ -17,30 +20,48 @@ MAX_PATTERN_MEMORY_BYTES = 1 << 20
 
 class Topics:
     """Finds topics in the newest image. What a pattern matches is worked out again only when topics come or
-    go."""
+    go. With an `authorizer`, a member's pattern matches only topics that it may read."""
 
-    def __init__(self) -> None:
+    def __init__(self, authorizer: Callable[[], Authorizer] | None = None) -> None:
+        self._authorizer = authorizer
         self.image = ClusterImage()
         self._matched: dict[str, tuple[str, ...]] = {}
 
+    @property
+    def is_restricted(self) -> bool:
+        """ACLs apply, so members are stored with their principals."""
+        return self._authorizer is not None and self.image.feature_level >= SECURITY_FEATURE_LEVEL
+
     def update(self, image: ClusterImage) -> bool:
-        """Take the next image; True if topics or partitions have come or gone."""
+        """Take the next image; True if topics, partitions or ACLs have come or gone."""
         has_other_topics = image.topic_ids is not self.image.topic_ids
         has_grown = image.partition_count != self.image.partition_count
+        has_other_acls = self.is_restricted and image.access is not self.image.access
         self.image = image
         if has_other_topics:
             self._matched.clear()
-        return has_other_topics or has_grown
+        return has_other_topics or has_grown or has_other_acls
 
-    def subscribed(self, subscription: Subscription) -> dict[str, TopicImage]:
+    def subscribed(self, member: ConsumerMemberRecord) -> dict[str, TopicImage]:
         """By name, in order; without those that do not exist."""
+        subscription = member.subscription
         names = {*subscription.topics, *(name for tied in subscription.tied for name in tied.topics)}
         if subscription.pattern:
-            names.update(self.matched(subscription.pattern))
+            names.update(self.matched(member))
         found = ((name, self.image.topic(name)) for name in sorted(names))
         return {name: topic for name, topic in found if topic is not None}
 
-    def matched(self, pattern: str) -> tuple[str, ...]:
+    def matched(self, member: ConsumerMemberRecord) -> tuple[str, ...]:
+        """Names of the topics that the member reads by its pattern."""
+        names = self._all_matched(member.subscription.pattern)
+        if self._authorizer is None or not member.principal:
+            return names
+        decide = self._authorizer().decide
+        return tuple(
+            each for each in names if decide(member.principal, member.host, READ, TOPIC, each).allowed
+        )
+
+    def _all_matched(self, pattern: str) -> tuple[str, ...]:
         """Names of topics, but for internal ones, that match as a whole."""
         matched = self._matched.get(pattern)
         if matched is None:

@@ -26,7 +26,12 @@ from streamkeep_broker.services.limits import (
 from streamkeep_broker.services.slice_response import RESPONSE_BYTES, ResponseBuilder
 from streamkeep_broker.services.stream_service import StreamService, send_in_time
 from streamkeep_broker.streams import AutoResetEvent, run_halves
+from streamkeep_common.access.control import AccessControl
+from streamkeep_common.access.throttling import StreamThrottle
+from streamkeep_common.authorization.quotas import FETCH_BYTES
+from streamkeep_common.authorization.terms import READ
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
+from streamkeep_common.methods import FETCH
 from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.seams import Clock, RpcError, ServerStream, Status
 from streamkeep_proto.v1.broker_pb2 import (
@@ -63,12 +68,14 @@ class FetchService(StreamService):
         clock: Clock,
         unconfirmed: Callable[[], bool],
         observer: Observer,
+        access: AccessControl,
     ) -> None:
         super().__init__(observer.fetch_streams)
         self.partitions = partitions
         self.clock = clock
         self.unconfirmed = unconfirmed
         self.observer = observer
+        self.access = access
 
     async def handle(self, stream: FetchServerStream) -> None:
         """One client's stream, until it half-closes, goes away, or the broker stops."""
@@ -120,17 +127,22 @@ class FetchStream:
         self._sent_at = self._busy_at = service.clock.monotonic()
         self._may_slow_down = False
         self._is_slow = False
+        access = service.access
+        self._caller = access.caller(stream.info, FETCH.path) if access.is_enforcing else None
+        self._checked_by = access.policy.authorizer()
+        self._throttle = StreamThrottle(access.throttling, stream.info, FETCH_BYTES)
 
     async def run(self) -> None:
         """Returns when the stream is over, leaving no reader behind."""
         try:
             await run_halves(self._read(), self._write())
         finally:
+            self._throttle.close()
             for subscription in self._session.clear():
                 subscription.source.partition.remove_reader(subscription.source)
 
     def wake(self) -> None:
-        """Look again at whether the broker is closing."""
+        """Look again at whether the broker is closing, and at the ACLs."""
         self._to_write.set()
 
     def moved(self, subscription_id: int) -> None:
@@ -192,6 +204,8 @@ class FetchStream:
             raise InvalidRequestError("offset and credit are never negative")
         try:
             check_isolation(start.isolation)
+            if self._caller is not None and (refusal := self._caller.check_topic_id(READ, start.topic_id)):
+                raise refusal
             partition = self._service.partitions.find(start.topic_id, start.partition)
             partition.check_serves(start.leader_epoch, from_follower=start.from_follower)
             partition.check_position(start.offset, start.last_read_epoch)
@@ -219,8 +233,11 @@ class FetchStream:
         while self._service.closing is None:
             if self._endings:
                 await self._send_endings()
-            response = ResponseBuilder()
-            await self._add_slices(response)
+            self._end_revoked()
+            delay_s = self._throttle.delay_s() if self._session.has_ready else 0.0
+            response = ResponseBuilder(min(self._throttle.bytes_per_s or RESPONSE_BYTES, RESPONSE_BYTES))
+            if not delay_s:
+                await self._add_slices(response)
             self._add_news(response)
             if not (response.size_bytes or self._reading or self._endings or self._session.has_ready):
                 return
@@ -228,9 +245,19 @@ class FetchStream:
             if response.size_bytes or beat_s <= 0:
                 await self._send(response)
             else:
-                await self._to_write.wait(beat_s)
+                await self._to_write.wait(min(delay_s or beat_s, beat_s))
         if self._service.closing is not None:
             await self._stream.send(FetchResponse(closing=self._service.closing))
+
+    def _end_revoked(self) -> None:
+        """If the ACLs have changed, end the subscriptions that they no longer allow."""
+        if self._caller is None or self._caller.policy.authorizer() is self._checked_by:
+            return
+        self._checked_by = self._caller.policy.authorizer()
+        for subscription in list(self._session):
+            topic_id, _ = subscription.source.partition.log.key
+            if refusal := self._caller.check_topic_id(READ, topic_id):
+                self.end(subscription.id, refusal)
 
     @property
     def _beat_s(self) -> float:
@@ -240,11 +267,13 @@ class FetchStream:
 
     async def _send(self, response: ResponseBuilder) -> None:
         now_s = self._service.clock.monotonic()
-        doubt = _UNCONFIRMED if self._service.unconfirmed() else b""
-        if response.size_bytes or doubt or self._session.has_watermark_updates:
+        tail = _UNCONFIRMED if self._service.unconfirmed() else b""
+        if throttled_ms := self._throttle.take_throttled_ms():
+            tail += FetchResponse(throttled_ms=throttled_ms).SerializeToString()
+        if response.size_bytes or tail or self._session.has_watermark_updates:
             self._busy_at = now_s
         self._is_slow = self._may_slow_down and now_s - self._busy_at >= IDLE_AFTER_S
-        await send_in_time(self._stream, response.finish(_SLOW_HEARTBEAT if self._is_slow else doubt))
+        await send_in_time(self._stream, response.finish(_SLOW_HEARTBEAT if self._is_slow else tail))
         self._endings_sent.set()
         self._sent_at = self._service.clock.monotonic()
 
@@ -271,6 +300,8 @@ class FetchStream:
             if self._beat_s <= 0:  # each may have had to wait for the disk
                 break
         if sent_bytes:
+            self._throttle.charge_bytes(sent_bytes)
+            self._throttle.charge_request()
             self._service.observer.fetched(sent_bytes)
         if follower_bytes:
             self._service.observer.fetched_from_follower(follower_bytes)

@@ -11,6 +11,7 @@ from streamkeep_broker.metadata.session import Session
 from streamkeep_broker.replication.internal_topic import InternalTopic
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.services.groups import GroupsService
+from streamkeep_common.authorization.authorizer import Authorizer
 from streamkeep_common.image import GROUPS_FEATURE_LEVEL, ClusterImage
 from streamkeep_common.seams import Clock
 from streamkeep_common.settings import BrokerSettings
@@ -27,6 +28,7 @@ class GroupHosting:
         partitions: Partitions,
         session: Session,
         abort_transaction: AbortTransaction,
+        authorizer: Callable[[], Authorizer] | None,
         clock: Clock,
         on_failure: Callable[[Exception], None],
     ) -> None:
@@ -44,6 +46,7 @@ class GroupHosting:
             is_sure=lambda: not session.unconfirmed,
             takeover_s=lambda: session.timeout_s,
             abort_transaction=abort_transaction,
+            authorizer=authorizer,
         )
         self.service = GroupsService(self.host)
 

@@ -137,7 +137,10 @@ class MemberSession:
             raise InvalidRequestError("a session joins once")
         hosted = self._host.find(request.group)
         self._hosted, self._group, self._member_id = hosted, request.group, request.member_id
-        hosted.join(request, self)
+        if self._host.topics.is_restricted:
+            hosted.join(request, self, self._stream.info.principal, self._stream.info.host)
+        else:
+            hosted.join(request, self)
 
     def _commit(self, hosted: HostedGroups, commit: SessionCommit) -> None:
         if sum(len(topic.partitions) for topic in commit.topics) > MAX_PARTITIONS_PER_REQUEST:

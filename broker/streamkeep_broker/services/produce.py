@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.replication.pending_appends import PendingAppend
+from streamkeep_broker.services.access.producers import WritePermits
 from streamkeep_broker.services.budget import Budget
 from streamkeep_broker.services.limits import (
     CLIENT_HEARTBEAT_S,
@@ -23,7 +24,11 @@ from streamkeep_broker.services.limits import (
 from streamkeep_broker.services.stream_service import StreamService, send_in_time
 from streamkeep_broker.services.transactional_writes import TransactionalWrites, TransactionHosts
 from streamkeep_broker.streams import AutoResetEvent, run_halves
+from streamkeep_common.access.control import AccessControl
+from streamkeep_common.access.throttling import StreamThrottle
+from streamkeep_common.authorization.quotas import PRODUCE_BYTES
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_proto
+from streamkeep_common.methods import PRODUCE
 from streamkeep_common.records import CODEC_MASK, TRANSACTIONAL
 from streamkeep_common.seams import Clock, RpcError, ServerStream, Status
 from streamkeep_proto.v1.broker_pb2 import (
@@ -75,6 +80,7 @@ class ProduceService(StreamService):
         clock: Clock,
         unconfirmed: Callable[[], bool],
         observer: Observer,
+        access: AccessControl,
         hosts: TransactionHosts,
     ) -> None:
         super().__init__(observer.produce_streams)
@@ -83,6 +89,7 @@ class ProduceService(StreamService):
         self.clock = clock
         self.unconfirmed = unconfirmed
         self.observer = observer
+        self.access = access
         self.hosts = hosts
         self._long_ones = asyncio.Lock()
         self._busy_s = 0.0
@@ -148,6 +155,11 @@ class ProduceStream:
         self._abandoned = False
         self._quick_ones = 0
         self._transactional = TransactionalWrites(service.hosts, partial(service.in_turn, queues=False))
+        access = service.access
+        self._permits = (
+            WritePermits(access.caller(stream.info, PRODUCE.path)) if access.is_enforcing else None
+        )
+        self._throttle = StreamThrottle(access.throttling, stream.info, PRODUCE_BYTES)
 
     async def run(self) -> None:
         """Returns when the stream is over; pending results are dropped."""
@@ -157,6 +169,7 @@ class ProduceStream:
             self._abandoned = True
             self._transactional.close()
             self._budget.close()
+            self._throttle.close()
             self._answered.clear()
 
     def wake(self) -> None:
@@ -203,17 +216,23 @@ class ProduceStream:
                 Status.INVALID_ARGUMENT,
                 f"a produce request carries at most {MAX_PARTITIONS_PER_REQUEST} batches",
             )
+        if self._throttle.delay_s():
+            await self._throttle.wait()
         request_id = request.request_id
         received_at = self._service.clock.monotonic()
         size_bytes = 0
         for item in batches:
+            if size_bytes and self._throttle.delay_s():
+                await self._throttle.wait()
             may_take_long = bool(item.batch.attributes & CODEC_MASK) or item.batch.record_count > MANY_RECORDS
             append = partial(self._append, request, item, PendingResult(self, item, request_id, received_at))
             queues = may_take_long and self._quick_ones < QUICK_ONES
             appended_bytes, took_s = await self._service.in_turn(append, queues=queues)
             size_bytes += appended_bytes
+            self._throttle.charge_bytes(appended_bytes)
             if may_take_long:
                 self._quick_ones = self._quick_ones + 1 if took_s < QUICK_S else 0
+        self._throttle.charge_request()
         self._service.observer.produced(len(batches), size_bytes)
 
     def _append(self, request: ProduceRequest, item: PartitionBatch, pending: PendingResult) -> int:
@@ -226,6 +245,9 @@ class ProduceStream:
         try:
             if not item.HasField("batch"):
                 raise InvalidRequestError("a produce request names a partition without a batch")
+            if self._permits is not None:
+                transactional_id = request.transactional_id if batch.attributes & TRANSACTIONAL else ""
+                self._permits.check(pending.topic_id, batch.producer_id, transactional_id)
             partition = self._service.partitions.find(pending.topic_id, pending.partition)
         except StreamkeepError as error:
             pending.refuse(error)
@@ -264,7 +286,10 @@ class ProduceStream:
         )
         if self._answered:
             self._to_write.set()
-        response = ProduceResponse(leadership_unconfirmed=self._service.unconfirmed())
+        response = ProduceResponse(
+            leadership_unconfirmed=self._service.unconfirmed(),
+            throttled_ms=self._throttle.take_throttled_ms(),
+        )
         if answered:
             response.results.extend(map(_result, answered))
             first_at = min(pending.received_at for pending in answered)

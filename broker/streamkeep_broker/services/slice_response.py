@@ -22,14 +22,15 @@ _SLICE = 15  # FetchedPartition.data, ReplicaPush.frames
 class ResponseBuilder:
     """Collects the items of one response."""
 
-    def __init__(self) -> None:
+    def __init__(self, target_bytes: int = RESPONSE_BYTES) -> None:
+        self._target_bytes = target_bytes
         self._pieces: list[bytes] = []
         self.size_bytes = 0
 
     @property
     def room_bytes(self) -> int:
         """How many bytes may still be added; zero or less when the response should be sent."""
-        return RESPONSE_BYTES - self.size_bytes
+        return self._target_bytes - self.size_bytes
 
     def add(self, item: FetchedPartition | ReplicaPush, data: bytes = b"") -> None:
         """Add one item; `data` is whole frames as they are in the log, none if only the watermark is sent."""

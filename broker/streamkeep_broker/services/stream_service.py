@@ -33,7 +33,7 @@ class OpenStream(Protocol):
         ...
 
     def wake(self) -> None:
-        """Look again at whether the broker is closing."""
+        """Look again at whether the broker is closing, and at the ACLs."""
         ...
 
 
@@ -59,5 +59,8 @@ class StreamService:
     def close(self, closing: Closing) -> None:
         """Take no more requests; answer pending ones, send `closing`, end the streams."""
         self.closing = closing
+        self.wake_all()
+
+    def wake_all(self) -> None:
         for stream in self._streams:
             stream.wake()

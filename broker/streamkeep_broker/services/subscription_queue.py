@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import deque
+from collections.abc import Iterator
 from typing import Generic, TypeVar
 
 from streamkeep_common.errors import InvalidRequestError
@@ -43,6 +44,9 @@ class SubscriptionQueue(Generic[T]):
 
     def __len__(self) -> int:
         return len(self._subscriptions)
+
+    def __iter__(self) -> Iterator[T]:
+        return iter(self._subscriptions.values())
 
     def get(self, subscription_id: int) -> T | None:
         """The subscription of that number, unless it has ended."""

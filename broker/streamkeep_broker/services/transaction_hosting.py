@@ -37,7 +37,7 @@ class TransactionHosting:
         settings: BrokerSettings,
         *,
         partitions: Partitions,
-        next_producer_id: Callable[[], Awaitable[int]],
+        next_producer_id: Callable[[str], Awaitable[int]],
         network: Network,
         clock: Clock,
         rng: Random,

@@ -43,7 +43,8 @@ class Environment:
     """What a host needs of its broker."""
 
     clock: Clock
-    next_producer_id: Callable[[], Awaitable[int]]
+    next_producer_id: Callable[[str], Awaitable[int]]
+    """An unused one for that transactional id."""
     send_markers: Callable[[TransactionRecord, dict[Participant, None]], Awaitable[None]]
     """See `MarkerSender.send`."""
     on_failure: Callable[[Exception], None]
@@ -147,7 +148,7 @@ class HostedTransactions:
 
     async def _context(self, transactional_id: str) -> machine.Context:
         is_needed = machine.needs_producer_id(self.records.get(transactional_id))
-        producer_id = await self._environment.next_producer_id() if is_needed else 0
+        producer_id = await self._environment.next_producer_id(transactional_id) if is_needed else 0
         return machine.Context(self._clock.now_ms(), producer_id)
 
     def _is_overdue(self, transactional_id: str) -> bool:

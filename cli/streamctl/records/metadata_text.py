@@ -14,7 +14,7 @@ from google.protobuf.text_format import MessageToString
 from streamctl.records.batch_text import moment
 from streamkeep_coordinator.storage.identity import FORMAT, Identity
 from streamkeep_coordinator.storage.inspect import Item, Kind
-from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
+from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, UserRecord
 
 
 def item_line(item: Item) -> str:
@@ -56,7 +56,13 @@ def kinds(records: Sequence[MetadataRecord]) -> dict[str, int]:
 
 def _records(item: Item) -> Sequence[MetadataRecord]:
     holder = item.entry or item.snapshot
-    return holder.records if holder is not None else ()
+    return [_without_secrets(record) for record in holder.records] if holder is not None else ()
+
+
+def _without_secrets(record: MetadataRecord) -> MetadataRecord:
+    if not record.HasField("user"):
+        return record
+    return MetadataRecord(user=UserRecord(name=record.user.name, iterations=record.user.iterations))
 
 
 def _record_fields(record: MetadataRecord) -> object:

@@ -12,6 +12,7 @@ although this very call removed it.
 
 from __future__ import annotations
 
+from streamkeep.admin.access import AccessAdmin
 from streamkeep.admin.groups import GroupAdmin
 from streamkeep.admin.quorum import QuorumAdmin
 from streamkeep.admin.replicas import ReplicaAdmin
@@ -28,8 +29,8 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 
-class Admin(TopicAdmin, SettingsAdmin, TransactionAdmin, GroupAdmin, ReplicaAdmin, QuorumAdmin):
-    """Manages topics and groups, looks into the cluster, moves replicas, and changes the quorum.
+class Admin(TopicAdmin, SettingsAdmin, TransactionAdmin, GroupAdmin, ReplicaAdmin, QuorumAdmin, AccessAdmin):
+    """Manages topics, groups and access, looks into the cluster, moves replicas, and changes the quorum.
 
     `bootstrap` names coordinators ("host:port", several with commas or as a list), or is a `Client` to share.
     Changes are made by the active coordinator, which is found among the others. Calls are tried again for

@@ -24,7 +24,7 @@ from streamkeep_common.methods import (
     WRITE_MARKERS,
 )
 from streamkeep_common.retry import RetryPolicy, call_with_retries
-from streamkeep_common.topics import TRANSACTIONS_TOPIC
+from streamkeep_common.topics import TRANSACTIONS_PARTITIONS, TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.errors_pb2 import UNKNOWN_TOPIC
 from streamkeep_proto.v1.transactions_pb2 import (
     ABORTED_BY_OPERATOR,
@@ -126,8 +126,10 @@ class TransactionAdmin(RecordsAdmin):
     async def _list_transactions(self) -> list[TransactionInfo]:
         cluster = await self.describe_cluster()
         (topic,) = await self.describe_topics([TRANSACTIONS_TOPIC])
-        if cluster.feature_level < TRANSACTIONS_FEATURE_LEVEL or topic.error.code == UNKNOWN_TOPIC:
+        if cluster.feature_level < TRANSACTIONS_FEATURE_LEVEL:
             return []
+        if topic.error.code == UNKNOWN_TOPIC:  # There are no transactions yet, or ACLs hide the topic.
+            return await self._hosted_by_any([each.address for each in cluster.brokers if not each.fenced])
         raise_if_error(topic.error)
         addresses = {each.broker_id: each.address for each in cluster.brokers}
         led: dict[str, set[int]] = {}
@@ -135,6 +137,29 @@ class TransactionAdmin(RecordsAdmin):
             if each.leader not in addresses:
                 raise TransactionHostUnavailableError(f"{TRANSACTIONS_TOPIC}-{each.partition} has no leader")
             led.setdefault(addresses[each.leader], set()).add(each.partition)
+        return await self._hosted_by_all(led)
+
+    async def _hosted_by_any(self, addresses: Sequence[str]) -> list[TransactionInfo]:
+        """Asks the brokers themselves which partitions they host."""
+        answers = await asyncio.gather(
+            *(
+                self._client.call_broker(each, LIST_TRANSACTIONS, ListTransactionsRequest())
+                for each in addresses
+            )
+        )
+        for answer in answers:
+            raise_if_error(answer.error)
+        hosted = sorted(number for answer in answers for number in answer.partitions)
+        if hosted and hosted != list(range(TRANSACTIONS_PARTITIONS)):
+            raise TransactionHostUnavailableError(
+                f"not every partition of {TRANSACTIONS_TOPIC} has one leader"
+            )
+        led = zip(addresses, answers, strict=True)
+        return await self._hosted_by_all(
+            {address: set(each.partitions) for address, each in led if each.partitions}
+        )
+
+    async def _hosted_by_all(self, led: dict[str, set[int]]) -> list[TransactionInfo]:
         found = await asyncio.gather(*(self._hosted_by(address, numbers) for address, numbers in led.items()))
         return sorted((each for hosted in found for each in hosted), key=lambda each: each.transactional_id)
 

@@ -23,6 +23,7 @@ In a coroutine a call stops that program's own event loop until it returns: use 
 """
 
 from streamkeep import errors
+from streamkeep.admin.access import AccessDecision
 from streamkeep.blocking.admin import Admin
 from streamkeep.blocking.client import Client
 from streamkeep.blocking.consumer import Consumer
@@ -40,8 +41,11 @@ from streamkeep.producer.interceptors import ProducerInterceptor
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.record import ProducerRecord
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.image.access import Acl, Quota
 
 __all__ = [
+    "AccessDecision",
+    "Acl",
     "Admin",
     "AtTime",
     "Client",
@@ -56,6 +60,7 @@ __all__ = [
     "ProducerInterceptor",
     "ProducerMetrics",
     "ProducerRecord",
+    "Quota",
     "Record",
     "RecordMetadata",
     "StreamkeepError",

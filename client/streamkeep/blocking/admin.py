@@ -35,7 +35,7 @@ def _blocking(
 
 
 class Admin(Handle):
-    """Manages topics and groups, looks into the cluster, moves replicas, and changes the quorum.
+    """Manages topics, groups and access, looks into the cluster, moves replicas, and changes the quorum.
 
     Every method does, returns and raises what that of `streamkeep.Admin` does. Ctrl-C ends a wait at once; a
     change that was asked for may still come about then. Threads may share it. Use it with `with`, or `close`.
@@ -154,6 +154,20 @@ class Admin(Handle):
     add_coordinator = _blocking(AsyncioAdmin.add_coordinator)
     remove_coordinator = _blocking(AsyncioAdmin.remove_coordinator)
     transfer_leadership = _blocking(AsyncioAdmin.transfer_leadership)
+
+    # --- users, ACLs and quotas ---
+
+    create_user = _blocking(AsyncioAdmin.create_user)
+    set_password = _blocking(AsyncioAdmin.set_password)
+    delete_user = _blocking(AsyncioAdmin.delete_user)
+    list_users = _blocking(AsyncioAdmin.list_users)
+    add_acls = _blocking(AsyncioAdmin.add_acls)
+    remove_acls = _blocking(AsyncioAdmin.remove_acls)
+    list_acls = _blocking(AsyncioAdmin.list_acls)
+    check_access = _blocking(AsyncioAdmin.check_access)
+    set_quota = _blocking(AsyncioAdmin.set_quota)
+    remove_quota = _blocking(AsyncioAdmin.remove_quota)
+    list_quotas = _blocking(AsyncioAdmin.list_quotas)
 
     # --- features ---
 

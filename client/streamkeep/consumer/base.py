@@ -255,6 +255,7 @@ class ConsumerBase:
             bytes=self._counts.bytes,
             batches=self._counts.batches,
             records_undecodable=self._counts.records_undecodable,
+            throttled_ms=self._counts.throttled_ms,
             lag={topic_partition: self.lag(topic_partition) for topic_partition in readers},
             fetch_buffer_used_bytes=sum(reader.buffered_bytes for reader in readers.values()),
             fetch_buffer_bytes=self._options.fetch_buffer_bytes,

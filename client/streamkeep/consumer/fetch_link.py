@@ -58,6 +58,10 @@ class FetchEvents(Protocol):
         """The broker will not have this stream."""
         ...
 
+    def on_throttled(self, throttled_ms: int) -> None:
+        """A quota has held the stream back for so long."""
+        ...
+
     def on_trouble(self, address: str) -> None:
         """The broker may not lead what it led, nor follow what it followed: ask a coordinator."""
         ...
@@ -127,6 +131,8 @@ class FetchLink:
     def hear(self, message: FetchResponse) -> None:
         self._reconnecting.proven()
         self._next_heartbeat_s = self._client.clock.monotonic() + message.next_heartbeat_ms / 1_000
+        if message.throttled_ms:
+            self._events.on_throttled(message.throttled_ms)
         for fetched in message.partitions:
             self._hear_of(fetched)
         if message.HasField("closing"):

@@ -239,6 +239,9 @@ class Fetcher:
     def on_refused(self, reader: PartitionReader, error: StreamkeepError) -> None:
         self._fail(reader, error)
 
+    def on_throttled(self, throttled_ms: int) -> None:
+        self._counts.throttled_ms += throttled_ms
+
     def on_trouble(self, address: str) -> None:
         self._client.metadata.refresh_soon()
         for reader, route in list(self._routes.items()):

@@ -22,6 +22,7 @@ class ConsumerMetrics:
                             read, as last heard; None until the broker has said.
     fetch_buffer_used_bytes fetched ahead and not handed out.
     fetch_buffer_bytes      what may be fetched ahead.
+    throttled_ms            how long quotas have held it back, summed over its brokers.
     """
 
     records: int
@@ -31,6 +32,7 @@ class ConsumerMetrics:
     lag: Mapping[TopicPartition, int | None]
     fetch_buffer_used_bytes: int
     fetch_buffer_bytes: int
+    throttled_ms: int = 0
 
 
 class ConsumerCounts:
@@ -41,6 +43,7 @@ class ConsumerCounts:
         self.bytes = 0
         self.batches = 0
         self.records_undecodable = 0
+        self.throttled_ms = 0
 
     def taken(self, batch: ConsumedBatch) -> None:
         """The batch is on its way to the application."""

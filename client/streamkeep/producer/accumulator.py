@@ -85,6 +85,16 @@ class PartitionQueue:
         self._pool = pool
         self._listener = listener
 
+    def count_records(self) -> int:
+        """Those that are buffered or on their way."""
+        closed = sum(batch.record_count for batch in self.sequencer.pending)
+        return closed if self.open is None else closed + len(self.open.values)
+
+    def last_records(self) -> list[tuple[Receipt, int]]:
+        """For each batch, its receipt and the index of its last record there."""
+        closed = [(each.receipt, each.first_index + each.record_count - 1) for each in self.sequencer.pending]
+        return closed if self.open is None else [*closed, (self.open.receipt, len(self.open.values) - 1)]
+
     def is_empty(self) -> bool:
         return self.open is None and not self.sequencer.pending
 

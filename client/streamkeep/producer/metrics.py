@@ -24,6 +24,7 @@ class ProducerMetrics:
     answers                     batches that a broker has answered for, whatever it said.
     answer_wait_total_ms, answer_wait_max_ms
                                 how long those answers took, from when the request was made up.
+    throttled_ms                how long quotas have held it back, summed over its brokers.
     buffer_used_bytes           of records that are not acknowledged yet, and kept for those to come.
     buffer_bytes                what may be buffered.
     """
@@ -42,6 +43,7 @@ class ProducerMetrics:
     answer_wait_max_ms: float
     buffer_used_bytes: int
     buffer_bytes: int
+    throttled_ms: int = 0
 
     @property
     def request_latency_ms(self) -> float:
@@ -57,7 +59,7 @@ class ProducerCounts:
         self.batches_retried = self.requests = 0
         self.records_acknowledged = self.bytes_acknowledged = 0
         self.records_failed = self.bytes_failed = 0
-        self.answers = 0
+        self.answers = self.throttled_ms = 0
         self.answer_wait_total_ms = self.answer_wait_max_ms = 0.0
 
     def sent(self, batch: Batch) -> None:

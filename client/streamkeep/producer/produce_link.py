@@ -13,6 +13,7 @@ from streamkeep.client import Client
 from streamkeep.connections import Purpose
 from streamkeep.producer.dispatch import Dispatch, Sent
 from streamkeep.producer.identity import ProducerIdentity
+from streamkeep.producer.metrics import ProducerCounts
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.methods import PRODUCE
@@ -31,6 +32,7 @@ class ProduceEvents(Protocol):
     """What a link needs of the sender that owns it."""
 
     identity: ProducerIdentity
+    counts: ProducerCounts
 
     def leader_epoch(self, sent: Sent) -> int:
         """The epoch of the partition's leader, as far as is known."""
@@ -65,6 +67,8 @@ class ProduceLink:
     ) -> None:
         self.address = address
         self.dispatch = dispatch
+        self.throttled_at_s = float("-inf")
+        """When the broker last said that a quota holds this stream back."""
         self._client = client
         self._codec = codec
         self._events = events
@@ -102,6 +106,9 @@ class ProduceLink:
 
     def hear(self, message: ProduceResponse) -> None:
         self._reconnecting.proven()
+        if message.throttled_ms:
+            self._events.counts.throttled_ms += message.throttled_ms
+            self.throttled_at_s = self._client.clock.monotonic()
         for result in message.results:
             sent = self.dispatch.take_answered(result.request_id, result.topic_id, result.partition)
             if sent is not None:

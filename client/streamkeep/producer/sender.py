@@ -14,7 +14,7 @@ from streamkeep.producer.accumulator import PartitionQueue, TopicBuffer
 from streamkeep.producer.answers import Action, action_for
 from streamkeep.producer.batch import Batch
 from streamkeep.producer.buffer_pool import BufferPool
-from streamkeep.producer.delivery import UNKNOWN_OFFSET, Receipt
+from streamkeep.producer.delivery import UNKNOWN_OFFSET
 from streamkeep.producer.dispatch import Dispatch, Sent
 from streamkeep.producer.identity import ProducerIdentity
 from streamkeep.producer.metrics import ProducerCounts
@@ -93,11 +93,7 @@ class Sender:
 
     async def flush(self) -> None:
         """Send all that is buffered now, and wait until it is settled."""
-        waiting: list[tuple[Receipt, int]] = []
-        for queue in list(self._routes):
-            waiting += [(b.receipt, b.first_index + b.record_count - 1) for b in queue.sequencer.pending]
-            if queue.open is not None:
-                waiting.append((queue.open.receipt, len(queue.open.values) - 1))
+        waiting = [last for queue in self._routes for last in queue.last_records()]
         self.send_open_batches()
         for receipt, index in waiting:
             await receipt.wait(index)
@@ -111,9 +107,7 @@ class Sender:
 
     def count_unsettled(self) -> int:
         """Records that are buffered, or on their way."""
-        queues = [queue for buffer in self.buffers.values() for queue in buffer.queues]
-        pending = sum(batch.record_count for queue in queues for batch in queue.sequencer.pending)
-        return pending + sum(len(queue.open.values) for queue in queues if queue.open is not None)
+        return sum(queue.count_records() for queue in self._routes)
 
     async def close(self) -> None:
         """Stop at once; what is not settled fails with ClosedError, also if the wait is cancelled."""
@@ -172,9 +166,13 @@ class Sender:
             self._drop_all(error)
             return
         self._client.metadata.refresh_soon()
-        for route in self._routes.values():
+        for queue, route in self._routes.items():
             if route.link is not None and route.link.address == address:
                 route.last_error = error
+                if error.code in (errors_pb2.AUTHENTICATION_FAILED, errors_pb2.AUTHORIZATION_FAILED):
+                    queue.close_open()
+                    route.link.dispatch.forget(queue)
+                    self._fail(queue, queue.sequencer.expire(float("inf")), error)
         for sent in unanswered:
             if sent.attempt == sent.queue.sequencer.attempt:
                 sent.queue.sequencer.recover()
@@ -376,7 +374,9 @@ class Sender:
     async def _sweep(self) -> None:
         timeout_s = self._options.delivery_timeout_ms / 1_000
         async for now_s in sweeps(self._client.clock, timeout_s):
-            self._expire(now_s - timeout_s)
+            # A quota must not fail records, so their time counts from when it last held the producer back.
+            if all(link.throttled_at_s <= now_s - timeout_s for link in self._links.values()):
+                self._expire(now_s - timeout_s)
             self._stuck.look(self._routes, now_s - STUCK_S - self._options.linger_ms / 1_000)
 
     def _expire(self, opened_before_s: float) -> None:

@@ -23,15 +23,3 @@ class Accounts(Protocol):
     def refused(self, info: CallInfo, path: str, user: str, reason: str) -> None:
         """Record a refused call. `path` is empty for a TLS handshake; `user` is the claimed name, if any."""
         ...
-
-
-class NoAccounts:
-    """For a server without users or an audit log."""
-
-    is_loaded = True
-
-    def verifier(self, user: str) -> ScramVerifier | None:  # noqa: ARG002
-        return None
-
-    def refused(self, info: CallInfo, path: str, user: str, reason: str) -> None:
-        """The server's own log has it."""

@@ -12,7 +12,7 @@ from streamkeep_common.image import ClusterImage
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, WHO_AM_I
 from streamkeep_common.seams import CallInfo, Listener, Network, Service
 from streamkeep_common.seams.real.clock import RealClock
-from streamkeep_common.security.accounts import Accounts, NoAccounts
+from streamkeep_common.security.accounts import Accounts
 from streamkeep_common.server.listener_view import ListenerView
 from streamkeep_common.settings.listeners import DEFAULT_LISTENER, ListenerSettings
 from streamkeep_proto.v1.authentication_pb2 import WhoAmIRequest, WhoAmIResponse
@@ -39,13 +39,13 @@ class Listeners:
         settings: Sequence[ListenerSettings],
         services: Sequence[Service],
         image: Callable[[], ClusterImage],
-        accounts: Accounts | None = None,
+        accounts: Accounts,
     ) -> None:
         """Serve on each; `image` is what this server knows of the cluster. OSError if one cannot be had."""
         default, *further = settings
         services = [*services, Service(AUTHENTICATION_SERVICE, {WHO_AM_I: _who_am_i}, {})]
         is_secured = default.names_servers or any(each.serves_tls for each in settings)
-        serve = partial(_serve_secured, accounts or NoAccounts()) if is_secured else _serve_open
+        serve = partial(_serve_secured, accounts) if is_secured else _serve_open
         try:
             self._listeners.append(await serve(network, default, services))
             for each in further:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Literal
 
 from streamkeep_common.limits import GIB, MAX_MESSAGE_BYTES, MIB
+from streamkeep_common.settings.authorization import AUTHORIZATION, AuthorizationSettings
 from streamkeep_common.settings.common import ADVERTISED, LOG_FORMAT, LOG_LEVEL, METRICS_LISTEN, process_id
 from streamkeep_common.settings.listeners import (
     ADVERTISED_RECORD_PORT,
@@ -18,7 +19,7 @@ from streamkeep_common.settings.listeners import (
     listeners_of,
 )
 from streamkeep_common.settings.reachable import check_reachable
-from streamkeep_common.settings.security import SERVER_SECURITY, SecuritySettings
+from streamkeep_common.settings.security import SERVER_SECURITY
 from streamkeep_common.settings.table import SettingsTable
 from streamkeep_common.settings.types import (
     Address,
@@ -201,13 +202,14 @@ BROKER_SETTINGS = SettingsTable(
             "min_insync_replicas would be left without it.",
         ),
         *SERVER_SECURITY,
+        *AUTHORIZATION,
     ],
     sections={"listeners": LISTENER_SETTINGS},
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class BrokerSettings(SecuritySettings):
+class BrokerSettings(AuthorizationSettings):
     """A broker's settings with their values; the table says what each means."""
 
     id: int

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Literal
 
 from streamkeep_common.limits import MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR
+from streamkeep_common.settings.authorization import AUTHORIZATION, AuthorizationSettings
 from streamkeep_common.settings.common import ADVERTISED, LOG_FORMAT, LOG_LEVEL, METRICS_LISTEN, process_id
 from streamkeep_common.settings.listeners import (
     DEFAULT_LISTENER,
@@ -15,7 +16,7 @@ from streamkeep_common.settings.listeners import (
     ListenerSettings,
     listeners_of,
 )
-from streamkeep_common.settings.security import SERVER_SECURITY, SecuritySettings
+from streamkeep_common.settings.security import SERVER_SECURITY
 from streamkeep_common.settings.table import SettingsTable
 from streamkeep_common.settings.types import Address, Directory, Integer, MemberList, duration
 
@@ -120,13 +121,14 @@ COORDINATOR_SETTINGS = SettingsTable(
             "How long a stopping coordinator lets requests finish before it cuts them off.",
         ),
         *SERVER_SECURITY,
+        *AUTHORIZATION,
     ],
     sections={"listeners": LISTENER_SETTINGS},
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CoordinatorSettings(SecuritySettings):
+class CoordinatorSettings(AuthorizationSettings):
     """A coordinator's settings with their values; the table says what each means."""
 
     id: int

@@ -24,3 +24,9 @@ MAX_TEXT = 255
 """Characters of an address, a rack or a boot id."""
 
 PRODUCER_ID_BLOCK = 1_000
+
+MAX_USERS = 10_000
+
+MAX_ACLS = 50_000
+
+MAX_QUOTAS = 5_000

@@ -27,9 +27,14 @@ class Participation:
     def is_proven(self) -> bool:
         """It has had a quorum since its start, and votes: with one more away there may still be one. A quorum
         that is lost later is no fault of this coordinator, which then goes on to serve what it knows."""
+        return self.has_caught_up and self._is_voter()
+
+    @property
+    def has_caught_up(self) -> bool:
+        """It has applied all that was committed before its start."""
         if not self._has_read and (self._reading is None or self._reading.done()):
             self._reading = asyncio.get_running_loop().create_task(self._read(), name="prove-participation")
-        return self._has_read and self._is_voter()
+        return self._has_read
 
     async def stop(self) -> None:
         if self._reading is not None:

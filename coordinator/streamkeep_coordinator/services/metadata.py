@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 from streamkeep_common.errors import ClusterMismatchError, ShuttingDownError, StreamkeepError, to_proto
 from streamkeep_common.image import ClusterImage
@@ -108,7 +109,7 @@ class MetadataService:
             if entries is None:
                 cursor = await self._send_snapshot(stream)
                 continue
-            await stream.send(WatchResponse(entries=entries, committed_index=feed.committed_index))
+            await _send(stream, WatchResponse(entries=entries, committed_index=feed.committed_index))
             if entries:
                 cursor = entries[-1].index
             await feed.wait_past(cursor, WATCH_HEARTBEAT_S)
@@ -118,12 +119,21 @@ class MetadataService:
         last = None
         for chunk in snapshot_chunks(image, self._images.committed_term):
             if last is not None:
-                await stream.send(last)
+                await _send(stream, last)
             last = WatchResponse(snapshot=chunk, committed_index=image.index)
         assert last is not None, "a snapshot has at least one chunk"
         last.snapshot_complete = True
-        await stream.send(last)
+        await _send(stream, last)
         return image.index
+
+
+async def _send(stream: ServerStream[WatchRequest, WatchResponse], response: WatchResponse) -> None:
+    """Password verifiers go only to proven brokers, even where a listener lets anybody watch."""
+    if not stream.info.is_broker:
+        for record in chain(response.snapshot.records, *(entry.records for entry in response.entries)):
+            if record.HasField("user"):
+                record.no_op.SetInParent()
+    await stream.send(response)
 
 
 def _wanted(image: ClusterImage, request: GetMetadataRequest) -> Iterator[TopicInfo]:

@@ -193,7 +193,7 @@ class InitProducerResponse(_message.Message):
     PRODUCER_ID_FIELD_NUMBER: _builtins.int
     PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
-    """Unique in the cluster, at least 1."""
+    """Unique in the cluster, at least 1. With ACLs it takes all 63 bits, and only the same principal may use it."""
     producer_epoch: _builtins.int
     """0."""
     @_builtins.property
@@ -294,8 +294,11 @@ class ProduceResponse(_message.Message):
     RESULTS_FIELD_NUMBER: _builtins.int
     CLOSING_FIELD_NUMBER: _builtins.int
     LEADERSHIP_UNCONFIRMED_FIELD_NUMBER: _builtins.int
+    THROTTLED_MS_FIELD_NUMBER: _builtins.int
     leadership_unconfirmed: _builtins.bool
     """The broker has had no coordinator session for longer than the session timeout: check who leads."""
+    throttled_ms: _builtins.int
+    """How long a quota has held this stream back since the previous response, ms. The client need not wait itself."""
     @_builtins.property
     def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProduceResult]:
         """Results of any number of requests; in order per partition only."""
@@ -310,10 +313,11 @@ class ProduceResponse(_message.Message):
         results: _abc.Iterable[Global___ProduceResult] | None = ...,
         closing: Global___Closing | None = ...,
         leadership_unconfirmed: _builtins.bool = ...,
+        throttled_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing", "leadership_unconfirmed", b"leadership_unconfirmed", "results", b"results"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing", "leadership_unconfirmed", b"leadership_unconfirmed", "results", b"results", "throttled_ms", b"throttled_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -530,8 +534,11 @@ class FetchResponse(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     CLOSING_FIELD_NUMBER: _builtins.int
     LEADERSHIP_UNCONFIRMED_FIELD_NUMBER: _builtins.int
+    THROTTLED_MS_FIELD_NUMBER: _builtins.int
     NEXT_HEARTBEAT_MS_FIELD_NUMBER: _builtins.int
     leadership_unconfirmed: _builtins.bool
+    """As in ProduceResponse."""
+    throttled_ms: _builtins.int
     """As in ProduceResponse."""
     next_heartbeat_ms: _builtins.int
     """The stream is idle, and the next message may take this long. Only with allows_slow_heartbeats."""
@@ -549,11 +556,12 @@ class FetchResponse(_message.Message):
         partitions: _abc.Iterable[Global___FetchedPartition] | None = ...,
         closing: Global___Closing | None = ...,
         leadership_unconfirmed: _builtins.bool = ...,
+        throttled_ms: _builtins.int = ...,
         next_heartbeat_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing", "leadership_unconfirmed", b"leadership_unconfirmed", "next_heartbeat_ms", b"next_heartbeat_ms", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["closing", b"closing", "leadership_unconfirmed", b"leadership_unconfirmed", "next_heartbeat_ms", b"next_heartbeat_ms", "partitions", b"partitions", "throttled_ms", b"throttled_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

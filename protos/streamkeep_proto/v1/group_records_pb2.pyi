@@ -263,6 +263,8 @@ class ConsumerMemberRecord(_message.Message):
     SESSION_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     MAX_PROCESSING_MS_FIELD_NUMBER: _builtins.int
     JOINED_MS_FIELD_NUMBER: _builtins.int
+    PRINCIPAL_FIELD_NUMBER: _builtins.int
+    HOST_FIELD_NUMBER: _builtins.int
     instance_id: _builtins.str
     """Empty = dynamic."""
     client_id: _builtins.str
@@ -275,6 +277,10 @@ class ConsumerMemberRecord(_message.Message):
     """After how long with the same records it leaves by itself, ms; 0 = never."""
     joined_ms: _builtins.int
     """When it joined, ms since 1970-01-01 UTC."""
+    principal: _builtins.str
+    """Who may act as this member; empty if its host had no authorizer. From feature level 6 on, as is `host`."""
+    host: _builtins.str
+    """The IP address from which it joined, for the ACLs that limit what its pattern matches."""
     @_builtins.property
     def subscription(self) -> _groups_pb2.Subscription:
         """What it subscribes to."""
@@ -289,10 +295,12 @@ class ConsumerMemberRecord(_message.Message):
         session_timeout_ms: _builtins.int = ...,
         max_processing_ms: _builtins.int = ...,
         joined_ms: _builtins.int = ...,
+        principal: _builtins.str = ...,
+        host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["subscription", b"subscription"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "host", b"host", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "principal", b"principal", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

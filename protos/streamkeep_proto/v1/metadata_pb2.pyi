@@ -989,9 +989,9 @@ class QuotaRecord(_message.Message):
     fetch_bytes_per_s: _builtins.int
     """Bytes of batches sent a second."""
     requests_per_s: _builtins.int
-    """Calls, new streams and produce requests a second."""
+    """Unary calls, produce requests and fetch responses with records a second."""
     connections: _builtins.int
-    """Produce and fetch streams that are served at once."""
+    """Produce and fetch streams that are served at full speed."""
     def __init__(
         self,
         *,

@@ -63,7 +63,7 @@ class GroupsWorld(ReplicationWorld):
         number = partition_of_group(GROUP)
         newest, found = 0, None
         for host in self.brokers.values():
-            hosted = None if host.broker is None else host.broker._groups.host._hosted.get(number)
+            hosted = None if host.broker is None else host.broker._services.groups.host._hosted.get(number)
             if hosted is not None and (epoch := hosted.store._append.keywords["leader_epoch"]) > newest:
                 newest, found = epoch, hosted.store.groups.get(GROUP) if hosted.is_loaded else None
         return found

@@ -8,6 +8,8 @@ from unittest import mock
 
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.services import produce
+from streamkeep_common.access.throttling import Throttling
+from streamkeep_common.image import ClusterImage
 from streamkeep_common.records import Codec
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import PartitionBatch, ProduceRequest
@@ -178,6 +180,7 @@ async def test_small_compressed_batches_do_not_wait_behind_those_that_take_long(
         unconfirmed=mock.Mock(),
         observer=mock.Mock(),
         hosts=mock.Mock(),
+        access=mock.Mock(throttling=Throttling(ClusterImage, clock, mock.Mock())),
     )
     request = ProduceRequest(
         batches=[PartitionBatch(batch=RecordBatch(attributes=Codec.ZSTD, record_count=1))]

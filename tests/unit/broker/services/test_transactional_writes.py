@@ -26,7 +26,7 @@ class Host:
 
 async def start(world):
     await world.start(partitions=2)
-    host = world.broker._produce.hosts = Host()
+    host = world.broker._services.produce.hosts = Host()
     return host, Producer(world.channel(), "id"), world.broker.partitions.find(TOPIC, 0).log
 
 

@@ -1,0 +1,161 @@
+"""All that a broker serves, put together behind its access control."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from random import Random
+from typing import Any
+
+from streamkeep_broker.log.manager import LogManager
+from streamkeep_broker.metadata.session import Session
+from streamkeep_broker.metrics import BrokerMetrics
+from streamkeep_broker.replication.partitions import Partitions
+from streamkeep_broker.services.access.groups import group_rules
+from streamkeep_broker.services.access.members import Members
+from streamkeep_broker.services.access.records import RECORD_RULES
+from streamkeep_broker.services.access.transactions import transaction_rules
+from streamkeep_broker.services.budget import Budget
+from streamkeep_broker.services.fetch import FetchService
+from streamkeep_broker.services.group_hosting import GroupHosting
+from streamkeep_broker.services.log_dirs import LogDirsService
+from streamkeep_broker.services.offsets import OffsetsService
+from streamkeep_broker.services.produce import ProduceService
+from streamkeep_broker.services.producers import ProducersService
+from streamkeep_broker.services.replica_hashes import ReplicaHashesService
+from streamkeep_broker.services.replicate import ReplicateService
+from streamkeep_broker.services.service import broker_service, replication_service
+from streamkeep_broker.services.transaction_hosting import TransactionHosting
+from streamkeep_common.access.control import AccessControl
+from streamkeep_common.authorization.producer_ids import bind_producer_id
+from streamkeep_common.errors import ShuttingDownError, to_proto
+from streamkeep_common.image import ImageDelta
+from streamkeep_common.seams import Clock, Network, Service
+from streamkeep_common.settings import BrokerSettings
+from streamkeep_proto.v1.broker_pb2 import Closing
+
+
+@dataclass(kw_only=True)
+class BrokerServices:
+    """The fields are the parts of the broker that the services are built on."""
+
+    settings: BrokerSettings
+    logs: LogManager
+    partitions: Partitions
+    session: Session
+    budget: Budget
+    access: AccessControl
+    metrics: BrokerMetrics
+    network: Network
+    clock: Clock
+    rng: Random
+    on_failure: Callable[[Exception], None]
+
+    def __post_init__(self) -> None:
+        self._producers = ProducersService(
+            allocate_block=self.session.allocate_producer_ids, partitions=self.partitions
+        )
+        self.transactions = self._make_transactions()
+        self.produce = self._make_produce_service()
+        self._fetch = self._make_fetch_service()
+        self._replicate = self._make_replicate_service()
+        self.groups = self._make_groups()
+        self._members = Members(self.groups.host)
+
+    def guarded(self, *further: Service) -> list[Service]:
+        """These services and `further`, ready to be served."""
+        clients = broker_service(
+            produce=self.produce,
+            fetch=self._fetch,
+            offsets=OffsetsService(partitions=self.partitions),
+            producers=self._producers,
+            log_dirs=LogDirsService(logs=self.logs),
+        )
+        hashes = ReplicaHashesService(partitions=self.partitions, logs=self.logs)
+        services = (
+            clients,
+            self.groups.service.service(),
+            self.transactions.service(self.groups.host),
+            replication_service(replicate=self._replicate, hashes=hashes),
+            *further,
+        )
+        rules = {**RECORD_RULES, **group_rules(self._members), **transaction_rules(self._members)}
+        return self.access.guard(services, rules)
+
+    def background_work(self) -> list[Coroutine[Any, Any, None]]:
+        """To be run once the broker is unfenced."""
+        return [self._producers.prefetch_ids(), self.groups.host.run(), self.transactions.run()]
+
+    def image_changed(self, delta: ImageDelta) -> None:
+        """To be called when partitions have acted on the image."""
+        self.transactions.image_changed(delta.after)
+        self.groups.image_changed(delta.after)
+        if delta.after.access is not delta.before.access and self.access.is_enforcing:
+            self._fetch.wake_all()
+            self._members.access_changed()
+
+    def close(self, stopping: ShuttingDownError, coordinators: Sequence[str]) -> None:
+        """Have every stream answer what it has accepted, and end."""
+        closing = Closing(error=to_proto(stopping), coordinators=coordinators)
+        for service in (self.produce, self._fetch, self._replicate):
+            service.close(closing)
+        self.groups.service.close(stopping)
+
+    async def _next_producer_id(self, transactional_id: str) -> int:
+        producer_id = await self._producers.next_id()
+        if self.access.is_enforcing:
+            return bind_producer_id(producer_id, transactional_id=transactional_id)
+        return producer_id
+
+    def _make_produce_service(self) -> ProduceService:
+        return ProduceService(
+            partitions=self.partitions,
+            hosts=self.transactions.calls,
+            budget=self.budget,
+            clock=self.clock,
+            unconfirmed=lambda: self.session.unconfirmed,
+            observer=self.metrics,
+            access=self.access,
+        )
+
+    def _make_fetch_service(self) -> FetchService:
+        return FetchService(
+            partitions=self.partitions,
+            clock=self.clock,
+            unconfirmed=lambda: self.session.unconfirmed,
+            observer=self.metrics,
+            access=self.access,
+        )
+
+    def _make_replicate_service(self) -> ReplicateService:
+        return ReplicateService(
+            partitions=self.partitions,
+            clock=self.clock,
+            broker_id=self.settings.id,
+            cluster_id=lambda: self.logs.cluster_id or "",
+            window_bytes=self.settings.replication_window_bytes,
+            catch_up_rate_bytes=self.settings.replication_catch_up_rate_bytes,
+            observer=self.metrics.replicas,
+        )
+
+    def _make_transactions(self) -> TransactionHosting:
+        return TransactionHosting(
+            self.settings,
+            partitions=self.partitions,
+            next_producer_id=self._next_producer_id,
+            network=self.network,
+            clock=self.clock,
+            rng=self.rng,
+            on_failure=self.on_failure,
+        )
+
+    def _make_groups(self) -> GroupHosting:
+        return GroupHosting(
+            self.settings,
+            partitions=self.partitions,
+            session=self.session,
+            authorizer=self.access.policy.authorizer if self.access.is_enforcing else None,
+            abort_transaction=self.transactions.calls.abort_for_group,
+            clock=self.clock,
+            on_failure=self.on_failure,
+        )

@@ -1,0 +1,103 @@
+"""Who may be a member of a group, checked when it joins and whenever the ACLs change."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import chain
+
+from streamkeep_broker.groups.host import GroupHost
+from streamkeep_common.access.caller import Caller, Refusal
+from streamkeep_common.access.rules import Proceed, check_count, require
+from streamkeep_common.authorization.terms import GROUP, READ, TOPIC
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.seams import Pieces, ServerStream
+from streamkeep_proto.v1.groups_pb2 import MemberRequest, MemberResponse, Subscription
+
+
+class Members:
+    """Guards the member sessions of one broker."""
+
+    def __init__(self, host: GroupHost) -> None:
+        self._host = host
+        self._sessions: dict[_CheckedSession, asyncio.Timeout] = {}
+
+    def check(self, caller: Caller, name: str, member_id: str, instance_id: str = "") -> Refusal:
+        """Whether the caller may act as this member. Member ids are no secret: DescribeGroups shows them."""
+        if refusal := caller.check(READ, GROUP, name):
+            return refusal
+        try:
+            group = self._host.find(name).store.groups.get(name)
+        except StreamkeepError:  # The handler meets the same error, and answers it.
+            return None
+        if group is not None:
+            for each in (member_id, group.instances.get(instance_id, "")):
+                if each in group.members and group.members[each].about.principal not in (
+                    "",
+                    caller.principal,
+                ):
+                    return caller.refuse(f"member {each!r} of group {name!r} belongs to another principal")
+        return None
+
+    async def guard_session(
+        self, caller: Caller, stream: ServerStream[MemberRequest, MemberResponse], proceed: Proceed
+    ) -> None:
+        session = _CheckedSession(self, caller, stream)
+        try:
+            async with asyncio.timeout(None) as scope:
+                self._sessions[session] = scope
+                await proceed(session)
+        except TimeoutError:
+            require(session.revocation)
+            raise
+        finally:
+            del self._sessions[session]
+
+    def access_changed(self) -> None:
+        """End the sessions that are not allowed any more."""
+        for session, scope in self._sessions.items():
+            if session.revocation is None and (refusal := session.check()):
+                session.revocation = refusal
+                scope.reschedule(asyncio.get_running_loop().time())
+
+
+class _CheckedSession:
+    """A `ServerStream`. Commits need no check: a member commits only for partitions that it was assigned."""
+
+    def __init__(
+        self, members: Members, caller: Caller, stream: ServerStream[MemberRequest, MemberResponse]
+    ) -> None:
+        self.info = stream.info
+        self.revocation: Refusal = None
+        self._members = members
+        self._caller = caller
+        self._stream = stream
+        self._group = ""
+        self._topics: list[str] = []
+
+    async def receive(self) -> MemberRequest | None:
+        request = await self._stream.receive()
+        if request is not None and request.HasField("join"):
+            join = request.join
+            require(self._members.check(self._caller, join.group, join.member_id, join.instance_id))
+            self._group = join.group
+            self._subscribe(join.subscription)
+        if request is not None and request.HasField("subscription"):
+            self._subscribe(request.subscription)
+        return request
+
+    async def send(self, message: MemberResponse | bytes | Pieces) -> None:
+        await self._stream.send(message)
+
+    def check(self) -> Refusal:
+        """A named topic is refused whether it exists or not. Treating it as missing would leave the member
+        waiting for it without a word."""
+        if not self._group:
+            return None
+        refusals = (self._caller.check(READ, TOPIC, name) for name in self._topics)
+        return self._caller.check(READ, GROUP, self._group) or next(filter(None, refusals), None)
+
+    def _subscribe(self, subscription: Subscription) -> None:
+        check_count(len(subscription.tied))
+        check_count(len(subscription.topics) + sum(len(tied.topics) for tied in subscription.tied))
+        self._topics = list(chain(subscription.topics, *(tied.topics for tied in subscription.tied)))
+        require(self.check())

@@ -1,0 +1,116 @@
+"""Rules for the RPCs about partitions and their records."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from streamkeep_common import methods
+from streamkeep_common.access.caller import Caller, Refusal
+from streamkeep_common.access.rules import (
+    BROKERS_ONLY,
+    Guard,
+    Proceed,
+    Rule,
+    Rules,
+    each_item,
+    keep_visible,
+    on_cluster,
+    require,
+    whole_call,
+)
+from streamkeep_common.authorization.producer_ids import bind_producer_id
+from streamkeep_common.authorization.terms import (
+    CLUSTER,
+    CLUSTER_ACTION,
+    DELETE,
+    DESCRIBE,
+    IDEMPOTENT_WRITE,
+    READ,
+    TOPIC,
+    WRITE,
+)
+from streamkeep_common.errors import to_proto
+from streamkeep_common.seams import UnaryMethod
+from streamkeep_proto.v1.broker_pb2 import (
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+    DescribeProducersRequest,
+    DescribeProducersResponse,
+    InitProducerRequest,
+    InitProducerResponse,
+)
+
+
+async def _init_producer(
+    caller: Caller, request: InitProducerRequest, proceed: Proceed
+) -> InitProducerResponse:
+    """Write access to any topic is enough, as since KIP-679."""
+    writes = caller.policy.authorizer().allows_any(caller.principal, caller.host, WRITE, TOPIC)
+    if not (writes or caller.may(IDEMPOTENT_WRITE, CLUSTER)):
+        require(caller.refuse("it has no write access to any topic"))
+    response: InitProducerResponse = await proceed(request)
+    if response.producer_id:
+        response.producer_id = bind_producer_id(response.producer_id, principal=caller.principal)
+    return response
+
+
+async def _describe_producers(caller: Caller, request: DescribeProducersRequest, proceed: Proceed) -> Any:
+    if refusal := _check_inspect(caller, request):
+        return DescribeProducersResponse(error=to_proto(refusal))
+    return await proceed(request)
+
+
+async def _describe_log_dirs(
+    caller: Caller, request: DescribeLogDirsRequest, proceed: Proceed
+) -> DescribeLogDirsResponse:
+    """Open to all, because it is how clients learn the sizes of their own topics."""
+    response: DescribeLogDirsResponse = await proceed(request)
+    for directory in response.dirs:
+        await keep_visible(directory.replicas, lambda replica: caller.sees_topic(replica.topic))
+        if not caller.may(DESCRIBE, CLUSTER):
+            directory.path = directory.reason = ""
+            directory.total_bytes = directory.free_bytes = 0
+    return response
+
+
+def _check_inspect(caller: Caller, partition: Any) -> Refusal:
+    """Operators may look at producers and compare replicas without being able to read the records."""
+    return caller.check_topic_id(
+        DESCRIBE if caller.may(CLUSTER_ACTION, CLUSTER) else READ, partition.topic_id
+    )
+
+
+def _on_topic(operation: str) -> Callable[[Caller, Any], Refusal]:
+    return lambda caller, partition: caller.check_topic_id(operation, partition.topic_id)
+
+
+def _each_partition(
+    method: UnaryMethod[Any, Any], asked: str, answers: str, check: Callable[[Caller, Any], Refusal]
+) -> Guard:
+    return each_item(
+        method, {asked: check}, answers, lambda item: {"topic_id": item.topic_id, "partition": item.partition}
+    )
+
+
+_CHECKED_BY_STREAM = Rule(whole_call(lambda _caller, _stream: None))
+"""`ProduceStream` checks each batch, and `FetchStream` each subscription."""
+
+RECORD_RULES: Rules = {
+    methods.PRODUCE: _CHECKED_BY_STREAM,
+    methods.FETCH: _CHECKED_BY_STREAM,
+    methods.INIT_PRODUCER: Rule(_init_producer),
+    methods.LIST_OFFSETS: Rule(
+        _each_partition(methods.LIST_OFFSETS, "partitions", "offsets", _on_topic(DESCRIBE))
+    ),
+    methods.DELETE_RECORDS: Rule(
+        _each_partition(methods.DELETE_RECORDS, "partitions", "partitions", _on_topic(DELETE)), audited=True
+    ),
+    methods.HASH_REPLICAS: Rule(
+        _each_partition(methods.HASH_REPLICAS, "replicas", "replicas", _check_inspect)
+    ),
+    methods.DESCRIBE_PRODUCERS: Rule(_describe_producers),
+    methods.DESCRIBE_LOG_DIRS: Rule(_describe_log_dirs),
+    methods.DESCRIBE_PROCESS_SETTINGS: Rule(on_cluster(DESCRIBE)),
+    methods.REPLICATE: BROKERS_ONLY,
+}

@@ -1,0 +1,121 @@
+"""Rules for the RPCs about transactions."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from streamkeep_broker.services.access.groups import check_reads_all, hide_topics, visible_page
+from streamkeep_broker.services.access.members import Members
+from streamkeep_broker.services.access.producers import check_producer
+from streamkeep_common import methods
+from streamkeep_common.access.caller import Caller, Refusal
+from streamkeep_common.access.rules import (
+    BROKERS_ONLY,
+    Proceed,
+    Rule,
+    Rules,
+    keep_visible,
+    require,
+    whole_call,
+)
+from streamkeep_common.authorization.terms import (
+    ALTER,
+    CLUSTER,
+    CLUSTER_ACTION,
+    DESCRIBE,
+    GROUP,
+    TOPIC,
+    TRANSACTIONAL_ID,
+    WRITE,
+)
+from streamkeep_common.errors import to_proto
+from streamkeep_common.topics import TRANSACTIONS_TOPIC
+from streamkeep_proto.v1.transactions_pb2 import (
+    AbortTransactionRequest,
+    DescribeTransactionRequest,
+    DescribeTransactionResponse,
+    ListTransactionsRequest,
+    ListTransactionsResponse,
+    StageOffsetsRequest,
+    StageOffsetsResponse,
+    TransactionRecord,
+    WriteMarkersRequest,
+)
+
+
+def transaction_rules(members: Members) -> Rules:
+    return {
+        methods.INIT_TRANSACTIONS: Rule(whole_call(_check_write)),
+        methods.END_TRANSACTION: Rule(whole_call(_check_write)),
+        methods.STAGE_OFFSETS: Rule(partial(_stage_offsets, members)),
+        methods.LIST_TRANSACTIONS: Rule(_list_transactions),
+        methods.DESCRIBE_TRANSACTION: Rule(_describe_transaction),
+        methods.ABORT_TRANSACTION: Rule(whole_call(_check_abort), audited=True, between_servers=True),
+        methods.WRITE_MARKERS: Rule(whole_call(_check_markers), audited=True, between_servers=True),
+        methods.ADD_TO_TRANSACTION: BROKERS_ONLY,
+    }
+
+
+def _check_write(caller: Caller, request: Any) -> Refusal:
+    return caller.check(WRITE, TRANSACTIONAL_ID, request.transactional_id)
+
+
+async def _stage_offsets(
+    members: Members, caller: Caller, request: StageOffsetsRequest, proceed: Proceed
+) -> Any:
+    refusal = (
+        check_producer(caller, request.ticket.producer_id, request.transactional_id)
+        or members.check(caller, request.group, request.member_id)
+        or check_reads_all(caller, request.topics)
+    )
+    return await proceed(request) if refusal is None else StageOffsetsResponse(error=to_proto(refusal))
+
+
+def _check_abort(caller: Caller, request: AbortTransactionRequest) -> Refusal:
+    if caller.info.is_broker:
+        return None
+    if caller.may(ALTER, CLUSTER) or not request.transactional_id:
+        return caller.check(ALTER, CLUSTER)
+    return _check_write(caller, request)
+
+
+def _check_markers(caller: Caller, request: WriteMarkersRequest) -> Refusal:
+    """An operator aborts hanging transactions with this. To one who cannot list all transactions, a live one
+    would look hanging, and aborting it in one partition would break its atomicity."""
+    if caller.info.is_broker:
+        return None
+    if request.commit:
+        return caller.refuse("only brokers may write commit markers")
+    return (
+        caller.check(CLUSTER_ACTION, CLUSTER)
+        or caller.check(DESCRIBE, CLUSTER)
+        or caller.check(DESCRIBE, TOPIC, TRANSACTIONS_TOPIC)
+    )
+
+
+async def _list_transactions(
+    caller: Caller, request: ListTransactionsRequest, proceed: Proceed
+) -> ListTransactionsResponse:
+    guard = visible_page(TRANSACTIONAL_ID, "transactions", "transactional_id")
+    response: ListTransactionsResponse = await guard(caller, request, proceed)
+    for each in response.transactions:
+        await _redact(caller, each.record)
+    return response
+
+
+async def _describe_transaction(
+    caller: Caller, request: DescribeTransactionRequest, proceed: Proceed
+) -> DescribeTransactionResponse:
+    require(caller.check(DESCRIBE, TRANSACTIONAL_ID, request.transactional_id))
+    response: DescribeTransactionResponse = await proceed(request)
+    if response.HasField("transaction"):
+        await _redact(caller, response.transaction.record)
+    return response
+
+
+async def _redact(caller: Caller, record: TransactionRecord) -> None:
+    """The incarnation id is what lets a producer commit, so nobody else gets it."""
+    record.owner.ClearField("incarnation_id")
+    await hide_topics(caller, record.participants.topics)
+    await keep_visible(record.participants.groups, partial(caller.may, DESCRIBE, GROUP))

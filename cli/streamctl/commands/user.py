@@ -1,0 +1,158 @@
+"""`streamctl user`: accounts with passwords. A password is never an argument, which process lists would
+show."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import BinaryIO
+
+import click
+
+from streamctl.contexts.danger import confirm_change
+from streamctl.failures import CommandError, ExitCode, nearest, usage_errors
+from streamctl.groups import NounGroup
+from streamctl.invocation import (
+    F,
+    Invocation,
+    cluster_options,
+    dry_run_option,
+    list_options,
+    pass_invocation,
+    yes_option,
+)
+from streamctl.output import Table, counted, emit, note
+
+MAX_PASSWORD_BYTES = 1_024
+
+
+def _password_options(function: F) -> F:
+    from_file = click.option(
+        "--new-password-file",
+        "file",
+        type=click.File("rb"),
+        metavar="FILE",
+        help="Read the new password from this file; - is stdin.",
+    )
+    from_variable = click.option(
+        "--new-password-env",
+        "variable",
+        metavar="VARIABLE",
+        help="Take the new password from this environment variable.",
+    )
+    return from_file(from_variable(function))
+
+
+@click.group(cls=NounGroup)
+def user() -> None:
+    """Create, list and delete users, and change their passwords."""
+
+
+@user.command("list")
+@list_options
+@pass_invocation
+def list_(invocation: Invocation, /) -> None:
+    """List the users that have a password. Certificates and tokens need no user."""
+    from streamctl.cluster import ask
+
+    names = ask(invocation, lambda cluster: cluster.admin.list_users())
+    data = [_fields(name) for name in names]
+    emit(invocation, data, Table(("NAME", "PRINCIPAL"), [list(each.values()) for each in data]), names=names)
+
+
+@user.command()
+@click.argument("name")
+@_password_options
+@dry_run_option
+@cluster_options
+@pass_invocation
+def create(
+    invocation: Invocation, /, *, name: str, file: BinaryIO | None, variable: str | None, dry_run: bool
+) -> None:
+    """Create a user. Prompts for its password unless an option says where it is.
+
+    ACLs and quotas refer to it as User:NAME.
+    """
+    from streamctl.cluster import ask
+
+    with usage_errors():
+        password = _password(name, file, variable)
+        ask(invocation, lambda cluster: cluster.admin.create_user(name, password, validate_only=dry_run))
+    _report(invocation, name, f"{'Would create' if dry_run else 'Created'} user {name}.")
+
+
+@user.command("set-password")
+@click.argument("name")
+@_password_options
+@dry_run_option
+@cluster_options
+@pass_invocation
+def set_password(
+    invocation: Invocation, /, *, name: str, file: BinaryIO | None, variable: str | None, dry_run: bool
+) -> None:
+    """Change a user's password. Its clients need the new one from then on."""
+    from streamctl.cluster import ask
+
+    with usage_errors():
+        password = _password(name, file, variable)
+        ask(invocation, lambda cluster: cluster.admin.set_password(name, password, validate_only=dry_run))
+    _report(invocation, name, f"{'Would change' if dry_run else 'Changed'} the password of {name}.")
+
+
+@user.command()
+@click.argument("name")
+@yes_option
+@dry_run_option
+@cluster_options
+@pass_invocation
+def delete(invocation: Invocation, /, *, name: str, yes: bool, dry_run: bool) -> None:
+    """Delete a user and disconnect its clients. Asks first, on a terminal. Its ACLs and quotas stay."""
+    from streamctl.cluster import ask
+
+    names = ask(invocation, lambda cluster: cluster.admin.list_users())
+    if name not in names:
+        raise CommandError(f"there is no user {name!r}{nearest(name, names)}", ExitCode.NOT_FOUND)
+    rules = ask(invocation, lambda cluster: cluster.admin.list_acls())
+    if not dry_run:
+        confirm_change(invocation, f"Delete user {name}?", yes=yes)
+    ask(invocation, lambda cluster: cluster.admin.delete_user(name, validate_only=dry_run))
+    _report(invocation, name, f"{'Would delete' if dry_run else 'Deleted'} user {name}.")
+    if left := sum(each.principal == f"User:{name}" for each in rules):
+        note(f"To remove its {counted(left, 'ACL')} too: streamctl acl remove User:{name} --all")
+
+
+def _password(name: str, file: BinaryIO | None, variable: str | None) -> str:
+    """Raises ValueError, which repeats neither the password nor `variable`: that may be one by mistake."""
+    from streamkeep_common.authorization.validation import check_user_name
+
+    check_user_name(name)
+    if file is not None and variable is not None:
+        raise ValueError("give either --new-password-file or --new-password-env")
+    if file is not None:
+        return _decoded(file.read(MAX_PASSWORD_BYTES + 1))
+    if variable is not None:
+        if variable not in os.environ:
+            raise ValueError("the variable named by --new-password-env is not set")
+        return _decoded(os.fsencode(os.environ[variable]))
+    if not sys.stdin.isatty():
+        raise ValueError("there is no terminal to prompt on: use --new-password-file or --new-password-env")
+    return str(click.prompt(f"New password for {name}", hide_input=True, confirmation_prompt=True, err=True))
+
+
+def _decoded(password: bytes) -> str:
+    if len(password) > MAX_PASSWORD_BYTES:
+        raise ValueError(f"the password is longer than {MAX_PASSWORD_BYTES} bytes")
+    try:
+        return password.decode().rstrip("\r\n")
+    except UnicodeDecodeError:
+        raise ValueError("the password is not UTF-8") from None
+
+
+def _fields(name: str) -> dict[str, str]:
+    return {"name": name, "principal": f"User:{name}"}
+
+
+def _report(invocation: Invocation, name: str, text: str) -> None:
+    if invocation.is_data:
+        emit(invocation, _fields(name))
+    note(text)

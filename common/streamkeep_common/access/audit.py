@@ -1,0 +1,120 @@
+"""The audit log's events. docs/authorization.md has their fields."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
+
+from streamkeep_common.access.audit_file import AuditFile
+from streamkeep_common.limits import MIB
+from streamkeep_common.seams import CallInfo, Clock
+from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
+from streamkeep_proto.v1.errors_pb2 import Error, ErrorCode
+
+REFUSALS_PER_S = 20
+"""Lines for one principal and host. Further refusals are only counted, so that a client cannot flood the
+log."""
+
+MAX_TEXT = 1_000
+MAX_REQUEST_BYTES = MIB
+
+_logger = logging.getLogger(__name__)
+
+
+class AuditLog:
+    """Writes to `file` while there is one, and to the server's log otherwise."""
+
+    def __init__(self, server: str, clock: Clock, on_refusal: Callable[[str], None]) -> None:
+        self.file: AuditFile | None = None
+        self._server = server
+        self._clock = clock
+        self._on_refusal = on_refusal
+        self._refusals: Counter[tuple[str, str]] = Counter()
+
+    def refusal(self, kind: str, info: CallInfo, path: str, details: Mapping[str, str]) -> None:
+        """`kind` is authentication or authorization."""
+        self._on_refusal(kind)
+        if not self._refusals:
+            asyncio.get_running_loop().call_later(1, self._report_suppressed)
+        source = info.principal, info.host
+        self._refusals[source] += 1
+        if self._refusals[source] <= REFUSALS_PER_S:
+            bounded = {name: text[:MAX_TEXT] for name, text in details.items()}
+            self._write(kind, {**_call_fields(info, path), "allowed": False, **bounded})
+
+    def administration(
+        self, info: CallInfo, path: str, request: Message, response: Message | None, rules: Sequence[str]
+    ) -> None:
+        """Without a response the call failed or was cancelled, and may have taken effect all the same."""
+        outcome = "unknown" if response is None else ",".join(sorted(set(_error_codes(response)))) or "ok"
+        fields = {
+            "allowed": True,
+            "rule": "; ".join(rules),
+            "request": _request_fields(request),
+            "outcome": outcome,
+        }
+        self._write("administration", {**_call_fields(info, path), **fields})
+
+    async def close(self) -> None:
+        self._report_suppressed()
+        file, self.file = self.file, None
+        if file is not None:
+            await file.close()
+
+    def _report_suppressed(self) -> None:
+        for (principal, host), count in self._refusals.items():
+            if count > REFUSALS_PER_S:
+                suppressed = count - REFUSALS_PER_S
+                self._write(
+                    "suppressed",
+                    {"principal": principal, "host": host, "allowed": False, "count": suppressed},
+                )
+        self._refusals.clear()
+
+    def _write(self, kind: str, fields: Mapping[str, object]) -> None:
+        moment = datetime.fromtimestamp(self._clock.now_ms() / 1000, UTC).isoformat(timespec="milliseconds")
+        event = {"time": moment.replace("+00:00", "Z"), "server": self._server, "kind": kind, **fields}
+        if self.file is None:
+            _logger.log(logging.INFO if fields["allowed"] else logging.WARNING, kind, extra={"audit": event})
+        else:
+            self.file.write(json.dumps(event))
+
+
+def _call_fields(info: CallInfo, path: str) -> dict[str, str]:
+    return {
+        "principal": info.principal,
+        "mechanism": info.mechanism,
+        "host": info.host,
+        "client_id": info.client_id[:MAX_TEXT],
+        "rpc": path.rpartition("/")[2],
+    }
+
+
+def _request_fields(request: Message) -> Mapping[str, object]:
+    if isinstance(request, AlterUserRequest):  # Its verifier is a secret.
+        change = "create" if request.create else "set-password" if request.user.salt else "delete"
+        return {
+            "user": request.user.name[:MAX_TEXT],
+            "change": change,
+            "validate_only": request.validate_only,
+        }
+    if (size := request.ByteSize()) > MAX_REQUEST_BYTES:
+        return {"omitted_bytes": size}
+    return MessageToDict(request, preserving_proto_field_name=True)
+
+
+def _error_codes(message: Message) -> Iterator[str]:
+    """Those of a response as a whole and of its items."""
+    for field, value in message.ListFields():
+        if isinstance(value, Error) and value.code:
+            yield ErrorCode.Name(value.code)
+        elif field.is_repeated and field.message_type is not None:
+            for item in value:
+                yield from _error_codes(item)

@@ -1,0 +1,110 @@
+"""What the caller of one call or stream may do, always by the newest ACLs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from streamkeep_common.access.audit import AuditLog
+from streamkeep_common.authorization.authorizer import Authorizer, Decision
+from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, MAX_RESOURCE_NAME, TOPIC
+from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError, UnknownTopicError
+from streamkeep_common.image import AccessImage, ClusterImage
+from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.seams import CallInfo
+
+Refusal = StreamkeepError | None
+
+
+class Policy:
+    """A server's current authorizer.
+
+    Until `is_loaded`, the image may be an old one with rules that were removed since, so no ACL counts.
+    """
+
+    def __init__(
+        self, image: Callable[[], ClusterImage], is_loaded: Callable[[], bool], super_users: Collection[str]
+    ) -> None:
+        self.image = image
+        self.is_loaded = is_loaded
+        self.super_users = super_users
+        self._source: AccessImage | None = None
+        self._authorizer = Authorizer({}, super_users)
+
+    def authorizer(self) -> Authorizer:
+        """The same object for as long as its decisions are valid."""
+        access = self.image().access
+        if access is not self._source and self.is_loaded():
+            self._source, self._authorizer = access, Authorizer(access.acls, self.super_users)
+        return self._authorizer
+
+
+class Caller:
+    """`may` only asks, as filters of listings do. `check` is for what the caller attempts: a refusal is
+    audited and returned."""
+
+    def __init__(self, policy: Policy, audit: AuditLog, info: CallInfo, path: str) -> None:
+        self.policy = policy
+        self.info = info
+        self.principal = info.principal
+        self.host = info.host
+        self.grants: dict[Decision, None] = {}
+        """The decisions by which checks have passed."""
+        self._audit = audit
+        self._path = path
+        self._used_topics: set[bytes] = set()
+
+    @property
+    def is_super_user(self) -> bool:
+        return self.principal in self.policy.super_users
+
+    def decide(self, operation: str, resource_type: str, name: str = "") -> Decision:
+        return self.policy.authorizer().decide(self.principal, self.host, operation, resource_type, name)
+
+    def may(self, operation: str, resource_type: str, name: str = "") -> bool:
+        return self.decide(operation, resource_type, name).allowed
+
+    def sees_topic(self, name: str) -> bool:
+        return self.may(DESCRIBE, TOPIC, name)
+
+    def check(self, operation: str, resource_type: str, name: str = "") -> Refusal:
+        decision = self.decide(operation, resource_type, name)
+        if decision.allowed:
+            self.grants[decision] = None
+            return None
+        details = {
+            "operation": operation,
+            "resource_type": resource_type,
+            "name": name,
+            "rule": decision.reason,
+        }
+        self._audit.refusal("authorization", self.info, self._path, details)
+        resource = (
+            "the cluster" if resource_type == CLUSTER else f"{resource_type} {name[:MAX_RESOURCE_NAME]!r}"
+        )
+        return AuthorizationFailedError(f"{self.principal} has no {operation} access to {resource}")
+
+    def check_topic(self, operation: str, name: str) -> Refusal:
+        """A topic that the caller may not describe is reported as missing."""
+        refusal = self.check(operation, TOPIC, name)
+        if refusal is None or self.sees_topic(name):
+            return refusal
+        return UnknownTopicError(f"there is no topic {name[:MAX_RESOURCE_NAME]}")
+
+    def check_topic_id(self, operation: str, topic_id: bytes) -> Refusal:
+        """As `check_topic`, except that a stream which has used the topic is told that it lost access.
+
+        An unknown id is refused here too, since the topic might appear before the handler looks.
+        """
+        topic = self.policy.image().topics.get(topic_id)
+        if topic is not None:
+            refusal = self.check(operation, TOPIC, topic.name)
+            if refusal is None:
+                self._used_topics.add(topic_id)
+            if topic_id in self._used_topics or self.sees_topic(topic.name):
+                return refusal
+        return UnknownTopicError(f"there is no topic with id {topic_id[:ID_BYTES].hex()}")
+
+    def refuse(self, reason: str) -> AuthorizationFailedError:
+        """An audited refusal that does not come from one ACL."""
+        self._audit.refusal("authorization", self.info, self._path, {"rule": reason})
+        return AuthorizationFailedError(f"{self.principal} is refused: {reason}")

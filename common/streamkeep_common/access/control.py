@@ -1,0 +1,140 @@
+"""One server's access control. It wraps the services before they are served, so both wires get the same
+checks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from google.protobuf.message import Message
+
+from streamkeep_common.access.audit import AuditLog
+from streamkeep_common.access.audit_file import AuditFile
+from streamkeep_common.access.caller import Caller, Policy
+from streamkeep_common.access.rules import NO_RULE, Rule, Rules
+from streamkeep_common.access.throttling import Throttling
+from streamkeep_common.errors import InvalidSettingError
+from streamkeep_common.image import ClusterImage, ScramVerifier
+from streamkeep_common.seams import CallInfo, Clock, Disk, RpcError, ServerStream, Service, Status, Workers
+from streamkeep_common.seams.network import ANONYMOUS, StreamHandler, UnaryHandler
+from streamkeep_common.server.metrics import Metrics
+from streamkeep_common.settings.authorization import AuthorizationSettings
+
+
+class AccessControl:
+    """Quotas always apply, ACLs only if `is_enforcing`. It is also the server's `security.accounts.Accounts`.
+
+    `is_loaded` says that `image` has caught up with the cluster since the server started.
+    """
+
+    def __init__(
+        self,
+        server: str,
+        settings: AuthorizationSettings,
+        *,
+        image: Callable[[], ClusterImage],
+        is_loaded: Callable[[], bool],
+        clock: Clock,
+        disk: Disk,
+        workers: Workers,
+        metrics: Metrics,
+    ) -> None:
+        refusals = metrics.counter("refusals", "Refused calls and items of calls.", ["kind"])
+        throttled = metrics.counter("throttled_seconds", "How long clients were held back by quotas.")
+        self._settings, self._disk, self._workers = settings, disk, workers
+        self.is_enforcing = settings.authorizer == "acl"
+        self.policy = Policy(image, is_loaded, settings.super_users)
+        self.throttling = Throttling(image, clock, throttled.inc)
+        self._audit = AuditLog(server, clock, lambda kind: refusals.labels(kind).inc())
+
+    def start(self) -> None:
+        """Raises InvalidSettingError."""
+        settings = self._settings
+        if self.is_enforcing and not (settings.broker_principals and settings.coordinator_principals):
+            raise InvalidSettingError(
+                "authorizer=acl needs broker_principals and coordinator_principals, "
+                "or servers would refuse each other"
+            )
+        if settings.audit_log:
+            self._audit.file = AuditFile(Path(settings.audit_log).absolute(), self._disk, self._workers)
+
+    async def stop(self) -> None:
+        await self._audit.close()
+
+    @property
+    def is_loaded(self) -> bool:
+        return self.policy.is_loaded()
+
+    def verifier(self, user: str) -> ScramVerifier | None:
+        return self.policy.image().access.users.get(user)
+
+    def refused(self, info: CallInfo, path: str, user: str, reason: str) -> None:
+        self._audit.refusal("authentication", info, path, {"user": user, "rule": reason})
+
+    def caller(self, info: CallInfo, path: str) -> Caller:
+        return Caller(self.policy, self._audit, info, path)
+
+    def guard(self, services: Sequence[Service], rules: Rules) -> list[Service]:
+        """The same services behind their rules. An RPC without one is refused."""
+
+        def wrap(wrapper: Callable[..., Any], handlers: Any) -> dict[Any, Any]:
+            return {
+                method: partial(wrapper, method.path, rules.get(method, NO_RULE), handler)
+                for method, handler in handlers.items()
+            }
+
+        return [
+            replace(
+                each,
+                unary=wrap(self._answer, each.unary),
+                streams=wrap(self._serve, each.streams) if self.is_enforcing else each.streams,
+            )
+            for each in services
+        ]
+
+    async def _serve(
+        self, path: str, rule: Rule, handler: StreamHandler, stream: ServerStream[Any, Any]
+    ) -> None:
+        await rule.guard(self._admit(stream.info, path, rule), stream, handler)
+
+    async def _answer(
+        self, path: str, rule: Rule, handler: UnaryHandler, request: Message, info: CallInfo
+    ) -> Message:
+        if not rule.between_servers:
+            await self.throttling.delay_call(info)
+        caller = self._admit(info, path, rule) if self.is_enforcing else None
+
+        async def proceed(allowed: Message) -> Message:
+            response = None
+            try:
+                response = await handler(allowed, info)
+                return response
+            finally:
+                if rule.audited and (grounds := self._audited_grounds(caller, info, rule)):
+                    self._audit.administration(info, path, allowed, response, grounds)
+
+        return await (proceed(request) if caller is None else rule.guard(caller, request, proceed))
+
+    def _admit(self, info: CallInfo, path: str, rule: Rule) -> Caller:
+        """While the ACLs are not known, a call that needs them gets a status on which clients retry."""
+        caller = self.caller(info, path)
+        if not (self.is_loaded or caller.is_super_user or _is_server_call(info, rule)):
+            raise RpcError(Status.UNAVAILABLE, "the server is starting and has not loaded the ACLs yet")
+        return caller
+
+    def _audited_grounds(self, caller: Caller | None, info: CallInfo, rule: Rule) -> list[str]:
+        """Why the call was allowed; empty if it is not audited, as the routine calls of servers are not."""
+        if caller is not None:
+            return [each.reason for each in caller.grants]
+        is_anonymous = info.principal == ANONYMOUS
+        if _is_server_call(info, rule) or (is_anonymous and rule.between_servers):
+            return []
+        is_wanted = self._settings.audit_log or self._settings.serves_tls or not is_anonymous
+        return ["the authorizer is off"] if is_wanted else []
+
+
+def _is_server_call(info: CallInfo, rule: Rule) -> bool:
+    return rule.between_servers and (info.is_broker or info.is_coordinator)

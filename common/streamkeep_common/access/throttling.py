@@ -1,0 +1,138 @@
+"""Keeps clients to their quotas by making them wait. Streams go on sending heartbeats meanwhile."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+
+from streamkeep_common.authorization.quotas import CONNECTIONS, REQUESTS, Buckets, Limit, find_limit
+from streamkeep_common.image import AccessImage, ClusterImage
+from streamkeep_common.seams import CallInfo, Clock
+
+MAX_CALL_DELAY_S = 1.0
+"""A unary call has no heartbeat, so a longer delay would run into clients' deadlines."""
+
+RECHECK_S = 0.25
+"""How often a waiting stream looks whether its quota has changed."""
+
+_EXCESS_TURNS_PER_S = 1
+"""Shared by all streams above a connection quota. Stopping them could deadlock a program that needs two."""
+
+
+class Throttling:
+    """The quota usage of all clients of one server. `on_wait` gets the seconds that a client was held."""
+
+    def __init__(
+        self, image: Callable[[], ClusterImage], clock: Clock, on_wait: Callable[[float], None]
+    ) -> None:
+        self.image = image
+        self.clock = clock
+        self.on_wait = on_wait
+        self.buckets = Buckets()
+        self.connections: Counter[Limit] = Counter()
+
+    def limit(self, name: str, info: CallInfo) -> Limit | None:
+        quotas = self.image().access.quotas
+        return find_limit(quotas, name, info.principal, info.client_id) if quotas else None
+
+    async def delay_call(self, info: CallInfo) -> None:
+        limit = self.limit(REQUESTS, info)
+        if limit is None:
+            return
+        now_s = self.clock.monotonic()
+        # Debt that no call waits for would grow without bound, and stall the client's streams long after.
+        amount = 1 if self.buckets.take(limit, 0, now_s) < MAX_CALL_DELAY_S else 0
+        if delay_s := min(self.buckets.take(limit, amount, now_s), MAX_CALL_DELAY_S):
+            self.on_wait(delay_s)
+            await self.clock.sleep(delay_s)
+
+
+class StreamThrottle:
+    """The quotas of one produce or fetch stream; `bytes_limit` is the name of its byte rate.
+
+    A stream pays after each transfer and waits for the debt as it stood then, so streams that share a quota
+    take turns. A new stream waits for the existing debt, so reconnecting gains nothing.
+    """
+
+    def __init__(self, throttling: Throttling, info: CallInfo, bytes_limit: str) -> None:
+        self._throttling = throttling
+        self._info = info
+        self._names = bytes_limit, REQUESTS, CONNECTIONS
+        self._source: AccessImage | None = None
+        self._bytes: Limit | None = None
+        self._requests: Limit | None = None
+        self._connections: Limit | None = None
+        self._has_slot = False
+        self._resume_at_s = 0.0
+        self._held_since_s: float | None = None
+        self._unreported_s = 0.0
+
+    @property
+    def bytes_per_s(self) -> int | None:
+        return None if self._bytes is None else self._bytes.value
+
+    def delay_s(self) -> float:
+        """How long the next transfer must wait. Ask only when there is one: the time counts as throttled."""
+        if self._throttling.image().access is not self._source:
+            self._follow_quotas()
+        if not self._resume_at_s:
+            return 0.0
+        now_s = self._throttling.clock.monotonic()
+        if self._held_since_s is not None:
+            held_s = min(now_s, self._resume_at_s) - self._held_since_s
+            self._unreported_s += held_s
+            self._throttling.on_wait(held_s)
+        if now_s >= self._resume_at_s:
+            self._resume_at_s, self._held_since_s = 0.0, None
+            return 0.0
+        self._held_since_s = now_s
+        return max(self._resume_at_s - now_s, 0.001)  # Timers have a resolution of a millisecond.
+
+    async def wait(self) -> None:
+        while delay_s := self.delay_s():
+            await self._throttling.clock.sleep(min(delay_s, RECHECK_S))
+
+    def charge_bytes(self, size_bytes: int) -> None:
+        if self._bytes is not None:
+            self._charge(self._bytes, size_bytes)
+
+    def charge_request(self) -> None:
+        """For a produce request, or a fetch response with records."""
+        if self._requests is not None:
+            self._charge(self._requests, 1)
+        if self._connections is not None and not self._take_slot(self._connections):
+            self._charge(self._connections._replace(value=_EXCESS_TURNS_PER_S), 1)
+
+    def take_throttled_ms(self) -> int:
+        """The waiting time that the client has not been told of."""
+        whole_ms = int(self._unreported_s * 1_000)
+        self._unreported_s -= whole_ms / 1_000
+        return whole_ms
+
+    def close(self) -> None:
+        if self._connections is not None and self._has_slot:
+            self._has_slot = False
+            self._throttling.connections[self._connections] -= 1
+            if not self._throttling.connections[self._connections]:
+                del self._throttling.connections[self._connections]
+
+    def _follow_quotas(self) -> None:
+        self._source = self._throttling.image().access
+        limits = [self._throttling.limit(name, self._info) for name in self._names]
+        if limits != [self._bytes, self._requests, self._connections]:
+            self.close()
+            self._bytes, self._requests, self._connections = limits
+            self._resume_at_s, self._held_since_s = 0.0, None
+            self.charge_bytes(0)
+            self.charge_request()
+
+    def _take_slot(self, limit: Limit) -> bool:
+        if not self._has_slot and self._throttling.connections[limit] < limit.value:
+            self._has_slot = True
+            self._throttling.connections[limit] += 1
+        return self._has_slot
+
+    def _charge(self, limit: Limit, amount: int) -> None:
+        now_s = self._throttling.clock.monotonic()
+        if wait_s := self._throttling.buckets.take(limit, amount, now_s):
+            self._resume_at_s = max(self._resume_at_s, now_s + wait_s)

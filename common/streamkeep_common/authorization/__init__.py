@@ -1,0 +1,1 @@
+"""What ACLs and quotas mean. Pure; `streamkeep_common.access` applies them to calls."""

@@ -1,0 +1,130 @@
+"""Decides by ACLs as Kafka's StandardAuthorizer does: super users first, then deny, then allow, else no."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import lru_cache
+from ipaddress import ip_address, ip_network
+from typing import NamedTuple
+
+from streamkeep_common.authorization.terms import (
+    ALL,
+    ALTER,
+    DELETE,
+    DESCRIBE,
+    EVERYBODY,
+    MAX_RESOURCE_NAME,
+    READ,
+    WILDCARD,
+    WRITE,
+)
+from streamkeep_common.image import Acl
+
+MAX_CACHED = 20_000
+"""Callers choose the names that they ask about, so the cache needs a bound."""
+
+_IMPLY_DESCRIBE = frozenset({READ, WRITE, DELETE, ALTER})
+
+
+class Decision(NamedTuple):
+    """`acl` is the deciding rule, if there is one."""
+
+    allowed: bool
+    acl: Acl | None = None
+
+    @property
+    def reason(self) -> str:
+        if self.acl is not None:
+            return str(self.acl)
+        return "super user" if self.allowed else "no rule allows it"
+
+
+_SUPER_USER = Decision(allowed=True)
+_NO_RULE = Decision(allowed=False)
+
+
+class Authorizer:
+    """Decides by one fixed set of ACLs, given by principal. Make a new one when they change."""
+
+    def __init__(self, acls: Mapping[str, Collection[Acl]], super_users: Collection[str] = ()) -> None:
+        self._acls = acls
+        self._super_users = frozenset(super_users)
+        self._indexes: dict[str, _Index] = {}
+        self._cache: dict[tuple[str, str, str, str, str], Decision] = {}
+
+    def decide(
+        self, principal: str, host: str, operation: str, resource_type: str, name: str = ""
+    ) -> Decision:
+        key = principal, host, operation, resource_type, name
+        decision = self._cache.get(key)
+        if decision is None:
+            decision = self._evaluate(*key)
+            if len(self._cache) >= MAX_CACHED:
+                self._cache.clear()
+            if len(name) <= MAX_RESOURCE_NAME:
+                self._cache[key] = decision
+        return decision
+
+    def allows_any(self, principal: str, host: str, operation: str, resource_type: str) -> bool:
+        """Whether the operation is allowed on some resource of that type, existing or not."""
+        # No rule contains a NUL, so the name with it stands for the rest of a prefix's names.
+        return principal in self._super_users or any(
+            self.decide(principal, host, operation, resource_type, acl.name + "\0" * acl.prefix).allowed
+            for owner in (principal, EVERYBODY)
+            for acl in self._acls.get(owner, ())
+            if acl.resource_type == resource_type and not acl.deny and _covers(acl, operation)
+        )
+
+    def _evaluate(self, principal: str, host: str, operation: str, resource_type: str, name: str) -> Decision:
+        if principal in self._super_users:
+            return _SUPER_USER
+        decision = _NO_RULE
+        for owner in (principal, EVERYBODY):
+            for acl in self._candidates(owner, resource_type, name):
+                if _covers(acl, operation) and (acl.host == WILDCARD or _contains(acl.host, host)):
+                    if acl.deny:
+                        return Decision(allowed=False, acl=acl)
+                    if not decision.allowed:
+                        decision = Decision(allowed=True, acl=acl)
+        return decision
+
+    def _candidates(self, principal: str, resource_type: str, name: str) -> Iterable[Acl]:
+        if principal not in self._acls:
+            return ()
+        if principal not in self._indexes:
+            self._indexes[principal] = _Index(self._acls[principal])
+        return self._indexes[principal].matching(resource_type, name)
+
+
+class _Index:
+    """One principal's rules by resource, so that a lookup does not depend on their number."""
+
+    def __init__(self, acls: Iterable[Acl]) -> None:
+        self._literal: dict[tuple[str, str], list[Acl]] = {}
+        self._prefixed: dict[tuple[str, str], list[Acl]] = {}
+        for acl in sorted(acls):
+            rules = self._prefixed if acl.prefix else self._literal
+            rules.setdefault((acl.resource_type, acl.name), []).append(acl)
+        self._prefix_lengths = sorted({len(name) for _, name in self._prefixed}, reverse=True)
+
+    def matching(self, resource_type: str, name: str) -> Iterator[Acl]:
+        """The most specific first."""
+        yield from self._literal.get((resource_type, name), ())
+        for length in self._prefix_lengths:
+            yield from self._prefixed.get((resource_type, name[:length]), ())
+        yield from self._literal.get((resource_type, WILDCARD), ())
+
+
+def _covers(acl: Acl, operation: str) -> bool:
+    """Allowing read, write, delete or alter allows describe. Denying them does not deny it."""
+    if acl.operation in (operation, ALL):
+        return True
+    return operation == DESCRIBE and not acl.deny and acl.operation in _IMPLY_DESCRIBE
+
+
+@lru_cache(maxsize=4_096)
+def _contains(network: str, host: str) -> bool:
+    try:
+        return ip_address(host) in ip_network(network)
+    except ValueError:  # A caller within the process has no address.
+        return False

@@ -1,0 +1,27 @@
+"""Ties a producer id to its owner, so that one client cannot fence another or write in its transaction.
+
+The upper 23 bits of an id are a hash of the owner: the transactional id, or else the principal. Every broker
+can check that without stored state, and clients need not know. Ids from a broker without an authorizer have
+zeros there and belong to nobody, so running producers survive turning it on.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+_COUNTER_BITS = 40
+_TAGS = (1 << 23) - 1
+
+
+def bind_producer_id(producer_id: int, *, principal: str = "", transactional_id: str = "") -> int:
+    assert producer_id >> _COUNTER_BITS == 0, "the cluster's producer ids are used up"
+    return _tag(principal, transactional_id) << _COUNTER_BITS | producer_id
+
+
+def may_use_producer_id(producer_id: int, *, principal: str, transactional_id: str) -> bool:
+    return producer_id >> _COUNTER_BITS in (0, _tag(principal, transactional_id))
+
+
+def _tag(principal: str, transactional_id: str) -> int:
+    owner = f"TransactionalId:{transactional_id}" if transactional_id else principal
+    return int.from_bytes(sha256(owner.encode()).digest()[:8]) % _TAGS + 1

@@ -1,0 +1,60 @@
+"""Which quota applies to a client, and how long it must wait to keep to it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from streamkeep_common.authorization.terms import EVERYBODY, WILDCARD
+from streamkeep_common.image import Quota
+from streamkeep_common.image.access import QUOTA_LIMITS
+
+PRODUCE_BYTES, FETCH_BYTES, REQUESTS, CONNECTIONS = QUOTA_LIMITS
+
+BURST_S = 1.0
+"""An idle client may use this many seconds of its quota at once."""
+
+_MIN_PRUNE_SIZE = 1_000
+
+
+class Limit(NamedTuple):
+    """One limit as it applies to a client. Clients with equal ones share it; None = all of them."""
+
+    name: str
+    value: int
+    principal: str | None
+    client_id: str | None
+
+
+def find_limit(
+    quotas: Mapping[tuple[str, str], Quota], name: str, principal: str, client_id: str
+) -> Limit | None:
+    """The most specific one, by Kafka's eight levels of precedence."""
+    for by_principal in (principal, EVERYBODY, ""):
+        for by_client in (client_id or WILDCARD, WILDCARD, ""):
+            quota = quotas.get((by_principal, by_client))
+            if quota is not None and (value := getattr(quota, name)):
+                return Limit(
+                    name, value, principal if by_principal else None, client_id if by_client else None
+                )
+    return None
+
+
+class Buckets:
+    """A token bucket for each limit, kept as the time at which it will be full again."""
+
+    def __init__(self) -> None:
+        self._full_at_s: dict[Limit, float] = {}
+        self._prune_size = _MIN_PRUNE_SIZE
+
+    def __len__(self) -> int:
+        return len(self._full_at_s)
+
+    def take(self, limit: Limit, amount: int, now_s: float) -> float:
+        """Use `amount`, on credit if need be. Returns the seconds until the debt is paid."""
+        if len(self._full_at_s) >= self._prune_size:
+            self._full_at_s = {key: at_s for key, at_s in self._full_at_s.items() if at_s > now_s}
+            self._prune_size = max(_MIN_PRUNE_SIZE, 2 * len(self._full_at_s))
+        full_at_s = max(self._full_at_s.get(limit, now_s), now_s) + amount / limit.value
+        self._full_at_s[limit] = full_at_s
+        return max(0.0, full_at_s - (now_s + BURST_S))

@@ -1,0 +1,131 @@
+"""Checks of ACLs, quotas and users. Nothing is corrected silently: a deny rule that never matches is a hole.
+
+Every function raises ValueError, which says what is wrong.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from ipaddress import IPv6Address, ip_network
+
+from streamkeep_common.authorization.terms import (
+    ALL,
+    CLUSTER,
+    EVERYBODY,
+    MAX_PRINCIPAL,
+    MAX_RESOURCE_NAME,
+    OPERATIONS,
+    TOPIC,
+    USER_PREFIX,
+    WILDCARD,
+)
+from streamkeep_common.image import Acl, ScramVerifier
+
+MAX_QUOTA_LIMIT = 1 << 50
+
+_USER_NAME = re.compile(r"[A-Za-z0-9._@+-]{1,128}")
+_TOPIC_NAME = re.compile(r"[A-Za-z0-9._-]+|\*")
+
+
+def check_acl(acl: Acl) -> None:
+    check_principal(acl.principal)
+    _check_choice("the resource type", acl.resource_type, OPERATIONS)
+    _check_choice(
+        f"an operation on a {acl.resource_type}", acl.operation, (*OPERATIONS[acl.resource_type], ALL)
+    )
+    if acl.resource_type != CLUSTER:
+        _check_resource_name(acl)
+    elif acl.name or acl.prefix:
+        raise ValueError("a rule for the cluster has neither a name nor a prefix")
+    if acl.host != WILDCARD:
+        _check_host(acl.host)
+
+
+def check_attempt(principal: str, host: str, operation: str, resource_type: str, name: str) -> None:
+    """Checks the question whether a principal may do something. The host may be empty."""
+    check_acl(Acl(principal, operation, resource_type, name, host=host or WILDCARD))
+    if operation == ALL or "/" in host:
+        raise ValueError("access is checked for one operation and one IP address at a time")
+
+
+def check_principal(principal: str) -> None:
+    _check_text("the principal", principal, MAX_PRINCIPAL)
+    if not principal.startswith(USER_PREFIX):
+        meant = USER_PREFIX + re.sub(f"(?i)^{USER_PREFIX}", "", principal)
+        raise ValueError(
+            f"the principal {principal!r} must start with '{USER_PREFIX}'; did you mean {meant!r}?"
+        )
+    _check_text("the principal's name", principal.removeprefix(USER_PREFIX), MAX_PRINCIPAL)
+    if principal != EVERYBODY and principal.endswith(WILDCARD):
+        raise ValueError(f"{principal!r} is not a pattern: only '{EVERYBODY}' matches several principals")
+
+
+def check_quota_entity(principal: str, client_id: str) -> None:
+    if not (principal or client_id):
+        raise ValueError("a quota needs a principal, a client id or both")
+    if principal:
+        check_principal(principal)
+    if client_id:
+        _check_text("the client id", client_id, MAX_RESOURCE_NAME)
+
+
+def check_user_name(name: str) -> None:
+    if not _USER_NAME.fullmatch(name):
+        raise ValueError(f"a user's name is 1 to 128 ASCII letters, digits and . _ @ + -, not {name[:140]!r}")
+    if name == "ANONYMOUS":
+        raise ValueError("the name ANONYMOUS is reserved for callers without credentials")
+
+
+def check_verifier(verifier: ScramVerifier) -> None:
+    if not (
+        16 <= len(verifier.salt) <= 64
+        and 4_096 <= verifier.iterations <= 100_000
+        and len(verifier.stored_key) == len(verifier.server_key) == 32
+    ):
+        raise ValueError(
+            "a verifier has 16 to 64 bytes of salt, 4096 to 100000 iterations and keys of 32 bytes"
+        )
+
+
+def _check_resource_name(acl: Acl) -> None:
+    _check_text(f"the {acl.resource_type} name", acl.name, MAX_RESOURCE_NAME)
+    if acl.name.endswith(WILDCARD) and (acl.prefix or acl.name != WILDCARD):
+        raise ValueError(
+            f"{acl.name!r} is not a pattern: use a prefix rule without '*', or the literal name '*'"
+        )
+    if acl.resource_type == TOPIC and not _TOPIC_NAME.fullmatch(acl.name):
+        raise ValueError(f"no topic can match {acl.name!r}: topic names have only letters, digits and . _ -")
+
+
+def _check_host(host: str) -> None:
+    """Only one spelling is accepted, so that the text that added a rule also removes it."""
+    _check_text("the host", host, 64)
+    try:
+        network = ip_network(host, strict=False)
+    except ValueError:
+        raise ValueError(
+            f"the host {host!r} is not an IP address, a network such as 10.0.0.0/8, or '*'"
+        ) from None
+    address = network.network_address
+    if isinstance(address, IPv6Address) and address.ipv4_mapped:
+        raise ValueError(f"write the host {host!r} in IPv4 notation")
+    canonical = str(address if network.num_addresses == 1 else network)
+    if host != canonical:
+        raise ValueError(f"write the host {host!r} as {canonical!r}")
+
+
+def _check_text(what: str, text: str, max_length: int) -> None:
+    if not 1 <= len(text) <= max_length:
+        raise ValueError(f"{what} must have 1 to {max_length} characters, not {len(text)}")
+    if text != text.strip():
+        raise ValueError(f"{what} {text!r} has a leading or trailing blank")
+    if not text.isprintable():
+        raise ValueError(f"{what} {text!r} contains an invisible character")
+
+
+def _check_choice(what: str, text: str, choices: Collection[str]) -> None:
+    if text not in choices:
+        meant = text[:40].strip().lower().replace("_", "-")
+        hint = f"; did you mean {meant!r}?" if meant in choices else ""
+        raise ValueError(f"{what} is one of {', '.join(choices)}, not {text[:40]!r}{hint}")

@@ -1,0 +1,143 @@
+"""Changes to users, ACLs and quotas.
+
+Records are built anew from checked values: an unknown field copied from a request would stop every server.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+
+from streamkeep_common.authorization.terms import TOPIC, USER_PREFIX
+from streamkeep_common.authorization.validation import (
+    MAX_QUOTA_LIMIT,
+    check_acl,
+    check_quota_entity,
+    check_user_name,
+    check_verifier,
+)
+from streamkeep_common.errors import InvalidRequestError, UnknownUserError, UserExistsError
+from streamkeep_common.image import SECURITY_FEATURE_LEVEL, Acl, ClusterImage, Quota, ScramVerifier
+from streamkeep_common.image.access import QUOTA_LIMITS, acl_from_record, acl_to_record, quota_to_record
+from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.limits import MAX_ACLS, MAX_ITEMS_PER_REQUEST, MAX_QUOTAS, MAX_USERS
+from streamkeep_coordinator.metadata.upgrade import check_level
+from streamkeep_proto.v1.authorization_pb2 import (
+    AlterAclsRequest,
+    AlterAclsResponse,
+    AlterQuotaRequest,
+    AlterQuotaResponse,
+    AlterUserRequest,
+    AlterUserResponse,
+)
+from streamkeep_proto.v1.metadata_pb2 import AclRecord, MetadataRecord, UserRecord
+
+
+def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
+    """A repeated creation is recognized by its salt, and succeeds."""
+    check_level(image, SECURITY_FEATURE_LEVEL, "a user")
+    name, verifier = request.user.name, ScramVerifier.from_record(request.user)
+    with validating():
+        check_user_name(name)
+        if verifier is not None:
+            check_verifier(verifier)
+    known, draft = image.access.users.get(name), Draft(image)
+    if verifier != known:
+        if known is not None and request.create:
+            raise UserExistsError(f"user {name} exists")
+        if known is None and not request.create:
+            raise UnknownUserError(f"there is no user {name}")
+        _check_room("users", len(image.access.users) + (known is None), MAX_USERS)
+        draft.write(MetadataRecord(user=UserRecord(name=name, **(verifier._asdict() if verifier else {}))))
+    return draft.decide(AlterUserResponse(existed=known is not None), validate_only=request.validate_only)
+
+
+def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[AlterAclsResponse]:
+    check_level(image, SECURITY_FEATURE_LEVEL, "an ACL")
+    if len(request.add) + len(request.remove) > MAX_ITEMS_PER_REQUEST:
+        raise InvalidRequestError(f"one request changes at most {MAX_ITEMS_PER_REQUEST} ACLs")
+    to_add, to_remove = _checked(request.add), _checked(request.remove)
+    if both := set(to_add) & set(to_remove):
+        raise InvalidRequestError(f"the rule `{min(both)}` is both added and removed")
+    added = [acl_to_record(acl) for acl in to_add if not image.access.has_acl(acl)]
+    removed = [acl_to_record(acl) for acl in to_remove if image.access.has_acl(acl)]
+    _check_room("ACLs", sum(map(len, image.access.acls.values())) + len(added) - len(removed), MAX_ACLS)
+    draft = Draft(image)
+    draft.write(*(MetadataRecord(acl=each) for each in added))
+    draft.write(*(MetadataRecord(acl_removed=each) for each in removed))
+    warnings = [
+        *principal_warnings(image, {acl.principal for acl in to_add}),
+        *_topic_warnings(image, to_add),
+    ]
+    answer = AlterAclsResponse(added=added, removed=removed, warnings=warnings)
+    return draft.decide(answer, validate_only=request.validate_only)
+
+
+def alter_quota(image: ClusterImage, request: AlterQuotaRequest) -> Decision[AlterQuotaResponse]:
+    check_level(image, SECURITY_FEATURE_LEVEL, "a quota")
+    key = request.quota.principal, request.quota.client_id
+    with validating():
+        check_quota_entity(*key)
+    given = {field.name: value for field, value in request.quota.ListFields() if field.name in QUOTA_LIMITS}
+    if any(value > MAX_QUOTA_LIMIT for value in given.values()):
+        raise InvalidRequestError(f"a limit is at most {MAX_QUOTA_LIMIT}")
+    before, draft = image.access.quotas.get(key, Quota(*key)), Draft(image)
+    after = Quota(*key, *(given.get(name, getattr(before, name)) or None for name in QUOTA_LIMITS))
+    if after != before:
+        _check_room("quotas", len(image.access.quotas) + (key not in image.access.quotas), MAX_QUOTAS)
+        draft.write(MetadataRecord(quota=quota_to_record(after)))
+    answer = AlterQuotaResponse(
+        quota=quota_to_record(after), warnings=principal_warnings(image, [after.principal])
+    )
+    return draft.decide(answer, validate_only=request.validate_only)
+
+
+@contextmanager
+def validating() -> Iterator[None]:
+    """Turns the ValueError of a check into the error of the request."""
+    try:
+        yield
+    except ValueError as error:
+        raise InvalidRequestError(str(error)) from None
+
+
+def principal_warnings(image: ClusterImage, principals: Iterable[str]) -> Iterator[str]:
+    """Only warnings, because a certificate or token may carry any name."""
+    users = {USER_PREFIX + name for name in image.access.users}
+    spellings = {each.casefold(): each for each in (*sorted(image.access.acls), *sorted(users))}
+    for principal in sorted(set(principals) - users):
+        if (known := spellings.get(principal.casefold(), principal)) != principal:
+            yield f"{principal!r} does not match {known!r}: principals are case-sensitive"
+
+
+def _topic_warnings(image: ClusterImage, acls: Iterable[Acl]) -> Iterator[str]:
+    """For rules that match no topic, but would if case were ignored."""
+    patterns = {
+        (acl.name, acl.prefix)
+        for acl in acls
+        if acl.resource_type == TOPIC and acl.name not in image.topic_ids
+    }
+    if not patterns:
+        return
+    # One string, so that each pattern costs a search and not a loop over all topics.
+    names = "\n".join(["", *image.topic_ids, ""])
+    lowered = names.lower()
+    for name, is_prefix in sorted(patterns):
+        wanted = f"\n{name}" if is_prefix else f"\n{name}\n"
+        start = lowered.find(wanted.lower()) + 1
+        if start and wanted not in names:
+            known = names[start : names.index("\n", start)]
+            yield f"{name!r} does not match the topic {known!r}: names are case-sensitive"
+
+
+def _checked(records: Sequence[AclRecord]) -> list[Acl]:
+    acls = list(dict.fromkeys(map(acl_from_record, records)))
+    with validating():
+        for acl in acls:
+            check_acl(acl)
+    return acls
+
+
+def _check_room(what: str, count: int, limit: int) -> None:
+    if count > limit:
+        raise InvalidRequestError(f"a cluster holds at most {limit} {what}")

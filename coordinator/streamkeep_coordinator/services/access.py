@@ -1,0 +1,147 @@
+"""AccessService: administration of users, ACLs and quotas."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+from typing import Any
+
+from google.protobuf.message import Message
+
+from streamkeep_common import methods
+from streamkeep_common.authorization.authorizer import Authorizer
+from streamkeep_common.authorization.terms import EVERYBODY
+from streamkeep_common.authorization.validation import check_attempt
+from streamkeep_common.errors import StreamkeepError, to_proto
+from streamkeep_common.image import Acl, ClusterImage
+from streamkeep_common.image.access import acl_from_record, acl_to_record, quota_to_record
+from streamkeep_common.seams import CallInfo, Service, UnaryMethod
+from streamkeep_common.seams.network import UnaryHandler
+from streamkeep_common.settings.authorization import AuthorizationSettings
+from streamkeep_coordinator.controller import Controller
+from streamkeep_coordinator.metadata import Decision
+from streamkeep_coordinator.metadata.access import (
+    alter_acls,
+    alter_quota,
+    alter_user,
+    principal_warnings,
+    validating,
+)
+from streamkeep_coordinator.services.commands import answer
+from streamkeep_coordinator.services.reads import Reads
+from streamkeep_proto.v1.authorization_pb2 import (
+    AlterAclsRequest,
+    AlterAclsResponse,
+    AlterQuotaResponse,
+    AlterUserResponse,
+    CheckAccessRequest,
+    CheckAccessResponse,
+    ListAclsRequest,
+    ListAclsResponse,
+    ListQuotasRequest,
+    ListQuotasResponse,
+    ListUsersRequest,
+    ListUsersResponse,
+)
+
+ACLS_PER_PAGE = 2_000
+
+_NOT_ENFORCED = "ACLs are not enforced until the servers run with authorizer=acl"
+
+
+class AccessService:
+    """Each change is one command, and each read is linearizable."""
+
+    def __init__(self, controller: Controller, reads: Reads, settings: AuthorizationSettings) -> None:
+        self._controller = controller
+        self._reads = reads
+        self._super_users = settings.super_users
+        self._warnings = [_NOT_ENFORCED] if settings.authorizer == "off" else []
+
+    def service(self) -> Service:
+        unary: dict[UnaryMethod[Any, Any], UnaryHandler] = {
+            methods.ALTER_USER: partial(self._change, alter_user, AlterUserResponse),
+            methods.ALTER_QUOTA: partial(self._change, alter_quota, AlterQuotaResponse),
+            methods.ALTER_ACLS: self._alter_acls,
+            methods.LIST_USERS: partial(self._read, _list_users, ListUsersResponse),
+            methods.LIST_ACLS: partial(self._read, _list_acls, ListAclsResponse),
+            methods.LIST_QUOTAS: partial(self._read, _list_quotas, ListQuotasResponse),
+            methods.CHECK_ACCESS: partial(self._read, self._check_access, CheckAccessResponse),
+        }
+        return Service(methods.ACCESS_SERVICE, unary, {})
+
+    async def _change(
+        self,
+        decide: Callable[..., Decision[Message]],
+        response: Callable[..., Message],
+        request: Message,
+        _info: CallInfo,
+    ) -> Message:
+        return await answer(self._controller, partial(decide, request=request), response)
+
+    async def _alter_acls(self, request: AlterAclsRequest, _info: CallInfo) -> AlterAclsResponse:
+        """A long command, because its warnings look through all topics."""
+        try:
+            done = await self._controller.execute(partial(alter_acls, request=request), is_long=True)
+        except StreamkeepError as error:
+            return AlterAclsResponse(error=to_proto(error))
+        done.answer.warnings.extend(self._warnings)
+        for principal in sorted({acl.principal for acl in request.add} & set(self._super_users)):
+            done.answer.warnings.append(f"{principal} is a super user, to which no rule applies")
+        return done.answer
+
+    async def _read(
+        self,
+        read: Callable[..., Message],
+        response: Callable[..., Message],
+        request: Message,
+        _info: CallInfo,
+    ) -> Message:
+        try:
+            return read(await self._reads.linearizable(), request)
+        except StreamkeepError as error:
+            return response(error=to_proto(error))
+
+    def _check_access(self, image: ClusterImage, request: CheckAccessRequest) -> CheckAccessResponse:
+        attempt = request.principal, request.host, request.operation, request.resource_type, request.name
+        with validating():
+            check_attempt(*attempt)
+        decision = Authorizer(image.access.acls, self._super_users).decide(*attempt)
+        rules = [acl for owner in {request.principal, EVERYBODY} for acl in image.access.acls.get(owner, ())]
+        misses = sorted(filter(None, (_near_miss(acl, request) for acl in rules)))
+        return CheckAccessResponse(
+            allowed=decision.allowed,
+            reason=decision.reason,
+            acl=None if decision.acl is None else acl_to_record(decision.acl),
+            warnings=[*self._warnings, *principal_warnings(image, [request.principal]), *misses[:10]],
+        )
+
+
+def _near_miss(acl: Acl, request: CheckAccessRequest) -> str:
+    """Why a rule that looks as if it applied does not; empty for all others."""
+    name = request.name[: len(acl.name)] if acl.prefix else request.name
+    if acl.resource_type != request.resource_type or acl.name.casefold() not in (name.casefold(), "*"):
+        return ""
+    if acl.name not in (name, "*"):
+        return f"the rule `{acl}` does not match: names are case-sensitive"
+    return (
+        f"the rule `{acl}` was left out, because no host was given"
+        if acl.host != "*" and not request.host
+        else ""
+    )
+
+
+def _list_users(image: ClusterImage, _request: ListUsersRequest) -> ListUsersResponse:
+    return ListUsersResponse(names=sorted(image.access.users))
+
+
+def _list_acls(image: ClusterImage, request: ListAclsRequest) -> ListAclsResponse:
+    after = acl_from_record(request.after)
+    page = list(islice((acl for acl in image.access.sorted_acls() if acl > after), ACLS_PER_PAGE + 1))
+    return ListAclsResponse(acls=map(acl_to_record, page[:ACLS_PER_PAGE]), more=len(page) > ACLS_PER_PAGE)
+
+
+def _list_quotas(image: ClusterImage, _request: ListQuotasRequest) -> ListQuotasResponse:
+    quotas = image.access.quotas
+    return ListQuotasResponse(quotas=[quota_to_record(quotas[key]) for key in sorted(quotas)])

@@ -1,0 +1,218 @@
+"""What each RPC of a coordinator requires. A test holds this to the table in docs/authorization.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from streamkeep_common import methods
+from streamkeep_common.access.caller import Caller, Refusal
+from streamkeep_common.access.rules import (
+    BROKERS_ONLY,
+    COORDINATORS_ONLY,
+    Proceed,
+    Rule,
+    Rules,
+    each_item,
+    keep_visible,
+    on_cluster,
+    select,
+    whole_call,
+)
+from streamkeep_common.authorization.terms import (
+    ALTER,
+    CLUSTER,
+    CREATE,
+    DELETE,
+    DESCRIBE,
+    GROUP,
+    TOPIC,
+    TRANSACTIONAL_ID,
+    USER_PREFIX,
+)
+from streamkeep_common.errors import to_proto
+from streamkeep_common.seams import UnaryMethod
+from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
+from streamkeep_proto.v1.coordinator_pb2 import (
+    BrokerInfo,
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+    DescribeTopicSettingsRequest,
+    DescribeTopicSettingsResponse,
+    DescribeTopicsRequest,
+    DescribeTopicsResponse,
+    GetMetadataRequest,
+    GetMetadataResponse,
+    ListTopicsRequest,
+    ListTopicsResponse,
+    NewTopic,
+    TopicInfo,
+)
+
+# Reads are filtered after the handler's read barrier, so they see every ACL that was acknowledged before.
+
+
+async def _get_metadata(caller: Caller, request: GetMetadataRequest, proceed: Proceed) -> GetMetadataResponse:
+    response: GetMetadataResponse = await proceed(request)
+    if not caller.may(DESCRIBE, CLUSTER):
+        _hide_load(response.brokers)
+    if request.all_topics:
+        await keep_visible(response.topics, lambda topic: caller.sees_topic(topic.name))
+        return response
+    _hide_named(caller, response.topics[: len(request.names)])
+    for topic in response.topics[len(request.names) :]:
+        if refusal := caller.check_topic_id(DESCRIBE, topic.topic_id):
+            topic.CopyFrom(TopicInfo(topic_id=topic.topic_id, error=to_proto(refusal)))
+    return response
+
+
+async def _list_topics(caller: Caller, request: ListTopicsRequest, proceed: Proceed) -> ListTopicsResponse:
+    response: ListTopicsResponse = await proceed(request)
+    await keep_visible(response.topics, lambda topic: caller.sees_topic(topic.name))
+    return response
+
+
+async def _describe_topics(
+    caller: Caller, request: DescribeTopicsRequest, proceed: Proceed
+) -> DescribeTopicsResponse:
+    response: DescribeTopicsResponse = await proceed(request)
+    if request.names:
+        _hide_named(caller, response.topics)
+    else:
+        await keep_visible(response.topics, lambda topic: caller.sees_topic(topic.name))
+    return response
+
+
+async def _describe_topic_settings(
+    caller: Caller, request: DescribeTopicSettingsRequest, proceed: Proceed
+) -> DescribeTopicSettingsResponse:
+    """Without names the answer holds only the defaults."""
+    response: DescribeTopicSettingsResponse = await proceed(request)
+    if request.names:
+        _hide_named(caller, response.topics)
+    return response
+
+
+async def _describe_cluster(
+    caller: Caller, request: DescribeClusterRequest, proceed: Proceed
+) -> DescribeClusterResponse:
+    response: DescribeClusterResponse = await proceed(request)
+    if not caller.may(DESCRIBE, CLUSTER):
+        _hide_load(response.brokers)
+        topics = await select(
+            caller.policy.image().topics.values(), lambda topic: caller.sees_topic(topic.name)
+        )
+        leaders = [partition.leader for topic in topics for partition in topic.partitions]
+        response.topics, response.partitions, response.offline_partitions = (
+            len(topics),
+            len(leaders),
+            leaders.count(0),
+        )
+    return response
+
+
+def _hide_named(caller: Caller, topics: Iterable[Any]) -> None:
+    for topic in topics:
+        if refusal := caller.check_topic(DESCRIBE, topic.name):
+            topic.CopyFrom(type(topic)(name=topic.name, error=to_proto(refusal)))
+
+
+def _hide_load(brokers: Iterable[BrokerInfo]) -> None:
+    """These counts include hidden topics."""
+    for broker in brokers:
+        broker.replicas = broker.leaders = 0
+
+
+def _check_create(caller: Caller, topic: NewTopic) -> Refusal:
+    """Create on the cluster covers every topic for which no rule of its own decides."""
+    if caller.decide(CREATE, TOPIC, topic.name).acl is None and caller.may(CREATE, CLUSTER):
+        return caller.check(CREATE, CLUSTER)
+    return caller.check(CREATE, TOPIC, topic.name)
+
+
+def _check_alter_user(caller: Caller, request: AlterUserRequest) -> Refusal:
+    """Whoever sets a super user's password can become that user."""
+    if refusal := caller.check(ALTER, CLUSTER):
+        return refusal
+    if USER_PREFIX + request.user.name in caller.policy.super_users and not caller.is_super_user:
+        return caller.refuse("only a super user may change a super user")
+    return None
+
+
+def _check_initialize(caller: Caller, _request: object) -> Refusal:
+    """The coordinator that is asked forwards the request to the founder."""
+    return None if caller.info.is_coordinator else caller.check(ALTER, CLUSTER)
+
+
+def _alter_topics(method: UnaryMethod[Any, Any]) -> Rule:
+    checks = {"topics": lambda caller, topic: caller.check_topic(ALTER, topic.name)}
+    return Rule(each_item(method, checks, "outcomes", lambda topic: {"name": topic.name}), audited=True)
+
+
+_create_topics = each_item(
+    methods.CREATE_TOPICS, {"topics": _check_create}, "outcomes", lambda topic: {"name": topic.name}
+)
+_delete_topics = each_item(
+    methods.DELETE_TOPICS,
+    {
+        "names": lambda caller, name: caller.check_topic(DELETE, name),
+        "topic_ids": lambda caller, topic_id: caller.check_topic_id(DELETE, topic_id),
+    },
+    "outcomes",
+    lambda topic: {"name": topic} if isinstance(topic, str) else {},
+)
+_find_group_hosts = each_item(
+    methods.FIND_GROUP_HOSTS,
+    {"groups": lambda caller, name: caller.check(DESCRIBE, GROUP, name)},
+    "hosts",
+    lambda name: {"group": name},
+)
+_find_transaction_hosts = each_item(
+    methods.FIND_TRANSACTION_HOSTS,
+    {"transactional_ids": lambda caller, name: caller.check(DESCRIBE, TRANSACTIONAL_ID, name)},
+    "hosts",
+    lambda name: {"transactional_id": name},
+)
+_ALTER_CLUSTER = Rule(on_cluster(ALTER), audited=True)
+_DESCRIBE_CLUSTER = Rule(on_cluster(DESCRIBE))
+
+COORDINATOR_RULES: Rules = {
+    methods.GET_METADATA: Rule(_get_metadata),
+    methods.LIST_TOPICS: Rule(_list_topics),
+    methods.DESCRIBE_TOPICS: Rule(_describe_topics),
+    methods.DESCRIBE_TOPIC_SETTINGS: Rule(_describe_topic_settings),
+    methods.DESCRIBE_CLUSTER: Rule(_describe_cluster),
+    methods.CREATE_TOPICS: Rule(_create_topics, audited=True),
+    methods.DELETE_TOPICS: Rule(_delete_topics, audited=True),
+    methods.ADD_PARTITIONS: _alter_topics(methods.ADD_PARTITIONS),
+    methods.ALTER_TOPIC_SETTINGS: _alter_topics(methods.ALTER_TOPIC_SETTINGS),
+    methods.FIND_GROUP_HOSTS: Rule(_find_group_hosts),
+    methods.FIND_TRANSACTION_HOSTS: Rule(_find_transaction_hosts),
+    methods.DESCRIBE_FEATURES: _DESCRIBE_CLUSTER,
+    methods.DESCRIBE_QUORUM: _DESCRIBE_CLUSTER,
+    methods.DESCRIBE_PROCESS_SETTINGS: _DESCRIBE_CLUSTER,
+    methods.LIST_USERS: _DESCRIBE_CLUSTER,
+    methods.LIST_ACLS: _DESCRIBE_CLUSTER,
+    methods.LIST_QUOTAS: _DESCRIBE_CLUSTER,
+    methods.CHECK_ACCESS: _DESCRIBE_CLUSTER,
+    methods.UPGRADE_FEATURES: _ALTER_CLUSTER,
+    methods.REASSIGN_PARTITIONS: _ALTER_CLUSTER,
+    methods.ELECT_LEADERS: _ALTER_CLUSTER,
+    methods.DRAIN_BROKER: _ALTER_CLUSTER,
+    methods.REMOVE_BROKER: _ALTER_CLUSTER,
+    methods.ADD_COORDINATOR: _ALTER_CLUSTER,
+    methods.REMOVE_COORDINATOR: _ALTER_CLUSTER,
+    methods.TRANSFER_LEADERSHIP: _ALTER_CLUSTER,
+    methods.ALTER_ACLS: _ALTER_CLUSTER,
+    methods.ALTER_QUOTA: _ALTER_CLUSTER,
+    methods.ALTER_USER: Rule(whole_call(_check_alter_user), audited=True),
+    methods.INITIALIZE_CLUSTER: Rule(whole_call(_check_initialize), audited=True, between_servers=True),
+    methods.WATCH: BROKERS_ONLY,
+    methods.SESSION: BROKERS_ONLY,
+    methods.ALLOCATE_PRODUCER_IDS: BROKERS_ONLY,
+    methods.ALTER_PARTITIONS: BROKERS_ONLY,
+    methods.REPORT_REPLICAS: BROKERS_ONLY,
+    methods.EXCHANGE: COORDINATORS_ONLY,
+    methods.INSTALL_SNAPSHOT: COORDINATORS_ONLY,
+    methods.PROBE: COORDINATORS_ONLY,
+}

@@ -1,0 +1,78 @@
+"""Every RPC of the protos, its row in docs/authorization.md, and a request for it that destroys nothing."""
+
+import importlib
+import re
+
+from streamkeep_common import methods
+from streamkeep_common.seams import StreamMethod, UnaryMethod
+from tests.architecture.source import ROOT
+from tests.record_batches import encode_batch
+
+DOCUMENT = (ROOT / "docs/authorization.md").read_text()
+
+_BY_PATH = {
+    each.path: each for each in vars(methods).values() if isinstance(each, UnaryMethod | StreamMethod)
+}
+RPCS = {
+    method.name: _BY_PATH[f"/{service.full_name}/{method.name}"]
+    for proto in sorted((ROOT / "protos").rglob("*.proto"))
+    for service in importlib.import_module(
+        f"streamkeep_proto.v1.{proto.stem}_pb2"
+    ).DESCRIPTOR.services_by_name.values()
+    for method in service.methods
+}
+
+TABLE = {
+    name: set(allowed.split(", "))
+    for names, allowed in re.findall(r"^\| (`[A-Z].*?) \| .* \| (.*) \|$", DOCUMENT, re.MULTILINE)
+    for name in re.findall(r"\w+", names)
+}
+
+GROUP, TRANSACTIONAL_ID = "billing", "checkout"
+LISTED = {
+    "ListTopics": "orders",
+    "DescribeLogDirs": "orders",
+    "ListGroups": GROUP,
+    "ListTransactions": TRANSACTIONAL_ID,
+}
+"""What a filtered answer must name for the RPC to count as allowed."""
+
+
+def request_for(rpc, topic, topic_id):
+    partition = {"topic_id": topic_id}
+    offsets = {"group": GROUP, "topics": [partition | {"partitions": [{}]}]}
+    batch = encode_batch(values=[b"v"], timestamps_ms=[1], producer_id=999, producer_epoch=0, base_sequence=0)
+    special = {
+        "Login": {"scram": "n,,n=reader,r=0123456789abcdef"},
+        "Produce": {"batches": [partition | {"batch": batch}]},
+        "Fetch": {"start": [partition | {"subscription": 1, "credit_bytes": 1}]},
+        "ListOffsets": {"partitions": [partition]},
+        "DeleteRecords": {"partitions": [partition]},
+        "HashReplicas": {"replicas": [partition]},
+        "CreateTopics": {"topics": [{"name": topic}]},
+        "AddPartitions": {"topics": [{"name": topic}]},
+        "AlterTopicSettings": {"topics": [{"name": topic}]},
+        "MemberSession": {
+            "join": {
+                "group": GROUP,
+                "member_id": "gone",
+                "member_epoch": 1,
+                "subscription": {"topics": [topic]},
+            }
+        },
+        "CommitOffsets": offsets,
+        "StageOffsets": offsets,
+        "FetchOffsets": {"groups": [{"group": GROUP}]},
+        "DeleteOffsets": {"group": GROUP, "topics": [partition]},
+    }
+    common = {
+        "names": [topic],
+        "topic_id": topic_id,
+        "groups": [GROUP],
+        "transactional_id": TRANSACTIONAL_ID,
+        "transactional_ids": [TRANSACTIONAL_ID],
+        "validate_only": True,
+    }
+    kind = RPCS[rpc].request_type
+    fields = {name: value for name, value in common.items() if name in kind.DESCRIPTOR.fields_by_name}
+    return kind(**fields | special.get(rpc, {}))

@@ -1,0 +1,67 @@
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from streamkeep import Acl, Admin
+from streamkeep.errors import InvalidSettingError, TopicExistsError
+from streamkeep_common import methods
+from tests.authorization.world import AUDIT_LOG, COORDINATOR, simulated
+
+
+@simulated()
+async def test_administration_is_logged_with_its_rule_and_outcome_and_without_secrets(world):
+    await world.allow("ann", "create topic *")
+    with pytest.raises(TopicExistsError):
+        await Admin(world.client_of("ann")).create_topic("orders")
+    await world.admin.create_user("bob", "password")
+    *_, topic, user = await world.audited(world.coordinators[1], "administration")
+    assert [topic[each] for each in ("principal", "host", "rpc", "rule", "outcome")] == [
+        "User:ann",
+        "10.0.0.1",
+        "CreateTopics",
+        "allow User:ann create on topic '*'",
+        "TOPIC_EXISTS",
+    ]
+    assert topic["request"]["topics"][0]["name"] == "orders"
+    assert (user["rule"], user["outcome"]) == ("super user", "ok")
+    assert user["request"] == {"user": "bob", "change": "create", "validate_only": False}
+
+
+@simulated()
+async def test_a_refusal_names_its_rule_and_a_flood_hides_nobody_else(world):
+    await world.admin.add_acls([Acl("User:bob", "all", "topic", "secret", deny=True)])
+    await world.call("ann", methods.DELETE_TOPICS, COORDINATOR, names=['x"\n{'] * 500)
+    await world.call("bob", methods.DELETE_TOPICS, COORDINATOR, names=["secret"])
+    *flood, last = await world.audited(world.coordinators[1], "authorization")
+    assert [each["name"] for each in flood] == ['x"\n{'] * 20
+    assert (last["allowed"], last["operation"], last["rule"]) == (
+        False,
+        "delete",
+        "deny User:bob all on topic 'secret'",
+    )
+    (summary,) = await world.audited(world.coordinators[1], "suppressed")
+    assert (summary["principal"], summary["count"]) == ("User:ann", 480)
+
+
+@simulated()
+async def test_the_file_can_be_rotated_and_a_failed_write_goes_to_the_log(world):
+    host = world.coordinators[1]
+    await world.sleep(1)
+    host.disk.rename(AUDIT_LOG, Path("/audit.1"))
+    with (
+        patch("streamkeep_common.access.audit_file.AuditFile._append", side_effect=OSError("full")),
+        patch("streamkeep_common.access.audit_file._logger") as logger,
+    ):
+        await world.allow("ann", "read topic orders")
+    assert "AlterAcls" in str(logger.error.call_args)
+    await world.admin.create_topic("more")
+    assert [each["rpc"] for each in await world.audited(host, "administration")] == ["CreateTopics"]
+
+
+@simulated()
+async def test_a_server_does_not_start_with_settings_that_cannot_work(world):
+    for wrong in ({"audit_log": "/missing/audit"}, {"broker_principals": "", "coordinator_principals": ""}):
+        world.brokers[1].kill()
+        with patch.dict(world.settings, wrong), pytest.raises(InvalidSettingError, match=min(wrong)):
+            await world.start_broker(1)

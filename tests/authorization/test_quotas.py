@@ -1,0 +1,118 @@
+"""Quotas slow their client and nobody else. All times are virtual."""
+
+import asyncio
+from unittest.mock import patch
+
+import pytest
+
+from streamkeep import Admin, Quota
+from streamkeep.metadata_cache import MetadataCache
+from streamkeep_common.authorization.quotas import REQUESTS, Buckets, Limit, find_limit
+from tests.authorization.world import simulated
+
+
+async def seconds(work):
+    began_s = asyncio.get_running_loop().time()
+    await work
+    return asyncio.get_running_loop().time() - began_s
+
+
+async def limit(world, **limits):
+    await world.admin.set_quota(Quota("User:ann", **limits))
+    await world.sleep(0.1)
+
+
+async def write(producer, count, size=10_000):
+    for _ in range(count):
+        await (await producer.send("orders", bytes(size)))
+
+
+def test_the_most_specific_quota_applies_in_the_order_of_kafka():
+    levels = [
+        ("User:a", "c"),
+        ("User:a", "*"),
+        ("User:a", ""),
+        ("User:*", "c"),
+        ("User:*", "*"),
+        ("User:*", ""),
+        ("", "c"),
+        ("", "*"),
+    ]
+    quotas = {key: Quota(*key, requests_per_s=rank) for rank, key in enumerate(levels, start=1)}
+    for rank, key in enumerate(levels, start=1):
+        shared_by = "User:a" if key[0] else None, "c" if key[1] else None
+        assert find_limit(quotas, REQUESTS, "User:a", "c") == Limit(REQUESTS, rank, *shared_by)
+        quotas[key] = Quota(*key, connections=1)
+    assert find_limit(quotas, REQUESTS, "User:a", "c") is None
+
+
+def test_idle_buckets_are_forgotten_and_debts_are_not():
+    buckets, debtor = Buckets(), Limit(REQUESTS, 1, "User:a", None)
+    buckets.take(debtor, 10_001, 0)
+    for now_s in range(5_000):
+        buckets.take(Limit(REQUESTS, 1, None, str(now_s)), 1, now_s)
+    assert len(buckets) <= 1_000
+    assert buckets.take(debtor, 0, 5_000) == 5_000
+
+
+@simulated(authorizer="off")
+async def test_a_backlog_outlasts_the_delivery_timeout_and_the_broker_is_not_doubted(world):
+    await limit(world, produce_bytes_per_s=5_000)
+    producer = await world.producer("ann", delivery_timeout_ms=3_000, batch_bytes=12_000)
+    deliveries = [await producer.send("orders", bytes(10_000)) for _ in range(11)]
+    with patch.object(MetadataCache, "refresh_soon") as doubted:
+        assert await seconds(producer.flush()) == pytest.approx(19, abs=1)
+    assert [(await each).offset for each in deliveries] == list(range(11))
+    assert producer.metrics().throttled_ms == pytest.approx(19_000, abs=1_000)
+    assert (doubted.call_count, producer.metrics().batches_retried) == (0, 0)
+
+
+@simulated(authorizer="off")
+async def test_producers_of_one_principal_share_its_quota_and_others_are_untouched(world):
+    await limit(world, produce_bytes_per_s=20_000)
+    producers = [await world.producer(user) for user in ("ann", "ann", "bob")]
+    taken_s = await asyncio.gather(*(seconds(write(each, 12)) for each in producers))
+    assert taken_s == pytest.approx([10, 10, 0], abs=1.5)
+    assert producers[2].metrics().throttled_ms == 0
+
+
+@simulated(authorizer="off")
+async def test_a_new_stream_inherits_the_debt_and_removing_the_quota_frees_it(world):
+    await limit(world, produce_bytes_per_s=10)
+    await write(await world.producer("ann"), 1)
+    writing = asyncio.create_task(write(await world.producer("ann"), 1))
+    await world.sleep(5)
+    assert not writing.done()
+    await world.admin.remove_quota("User:ann")
+    await asyncio.wait_for(writing, 1)
+
+
+@simulated(authorizer="off")
+async def test_a_consumer_is_slowed_and_sees_it(world):
+    await world.fill("orders", 6, 10_000)
+    await limit(world, fetch_bytes_per_s=2_000)
+    consumer = await world.consumer("ann")
+    await consumer.assign({("orders", 0): 0})
+    with patch.object(MetadataCache, "refresh_soon") as doubted:
+        assert sum([await seconds(anext(consumer)) for _ in range(6)]) == pytest.approx(24, abs=1)
+    assert consumer.metrics().throttled_ms == pytest.approx(24_000, abs=1_000)
+    assert doubted.call_count == 0
+
+
+@simulated(authorizer="off", coordinators=3)
+async def test_requests_are_slowed_and_never_time_out(world):
+    await limit(world, requests_per_s=2)
+    assert await seconds(write(await world.producer("ann"), 20, 1)) == pytest.approx(10, abs=1.5)
+    admin = Admin(world.client_of("ann"), request_timeout_ms=5_000)
+    assert sum([await seconds(admin.list_topics()) for _ in range(20)]) > 2
+    assert all(await asyncio.gather(*(admin.list_topics() for _ in range(50))))
+
+
+@simulated(authorizer="off")
+async def test_a_connection_above_the_quota_is_slow_until_a_place_is_free(world):
+    await limit(world, connections=1)
+    first, second = await world.producer("ann"), await world.producer("ann")
+    assert await seconds(write(first, 10)) < 1
+    assert await seconds(write(second, 10)) == pytest.approx(9, abs=1)
+    await first.close()
+    assert await seconds(write(second, 10)) < 2
