@@ -9,6 +9,7 @@ CODE   := common client coordinator broker cli tests scripts examples
 
 .PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction compaction-speed fuzz exactly-once crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
 .PHONY: bench-groups groups
+.PHONY: connectors connect-playground bench-postgres
 
 .PHONY: bench-streams streams-flights streams-soak
 
@@ -89,6 +90,23 @@ streams-flights: setup
 # Random topologies on real processes, which are killed as brokers are, compared with a plain loop.
 streams-soak: setup
 	$(BIN)/python -m tests.acceptance.streams.topologies $(or $(FROM),0) $(or $(SEEDS),50)
+
+# Connectors against real PostgreSQL and S3 servers, which it installs (needs micromamba). ONLY=postgres|sql|... is one folder.
+connectors: setup
+	tests/connectors/servers.sh
+	@$(SYNC) --group connectors
+	$(BIN)/pytest -q tests/connectors/$(ONLY)
+
+# A shell with a PostgreSQL and an S3 server of its own, for docs/connect-shop.md.
+connect-playground: setup
+	tests/connectors/servers.sh
+	@$(SYNC) --group connectors
+	@$(BIN)/python -m tests.connectors.playground
+
+# Rows a second and latency from PostgreSQL to three replicas, beside pg_recvlogical, and into the sql sink.
+bench-postgres: setup
+	tests/connectors/servers.sh postgresql
+	$(BIN)/python -m tests.bench.postgres
 
 # Lines through pipes: `streamctl produce` and `consume`, beside kcat on a real Kafka where there is a kcat.
 pipes: setup

@@ -1,0 +1,125 @@
+"""Assembles replication messages into whole transactions, and keeps the offset that follows them. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from streamkeep.connect.connectors.postgres.events import Event, Layout, events_of
+from streamkeep.connect.connectors.postgres.offset import Captured, Offset, Table
+from streamkeep.connect.connectors.postgres.pgoutput import (
+    Begin,
+    Change,
+    Column,
+    Commit,
+    Keepalive,
+    ProtocolError,
+    Relation,
+    Truncate,
+)
+from streamkeep.connect.connectors.postgres.values import Converter
+from streamkeep_common.limits import MIB
+
+MAX_TRANSACTION_BYTES = 64 * MIB
+
+
+class Assembler:
+    """`offset` always describes the position after the events that `take` returns.
+
+    A table whose topic cannot be kept equal to it by changes alone is dropped from `offset.captured`,
+    which makes the reader copy it again.
+    """
+
+    def __init__(self, offset: Offset, *, ignore_truncate: bool = False) -> None:
+        self.offset = offset
+        self._ignore_truncate = ignore_truncate
+        self._captured = offset.captured
+        self._relations: dict[int, tuple[Relation, Mapping[str, Converter]]] = {}
+        self._layouts: dict[int, Layout | None] = {}
+        self._ready: list[Event] = []
+        self._transaction: Begin | None = None
+        self._open: list[Event] = []
+        self._open_bytes = 0
+        self._changes_seen = self._changes_stored = 0
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._transaction is not None
+
+    def capture(self, captured: Iterable[Captured]) -> None:
+        """Set the captured tables, between two transactions."""
+        assert not self.in_transaction
+        self._captured = tuple(captured)
+        self._layouts.clear()
+        self.offset = replace(self.offset, captured=self._captured)
+
+    def describe(self, relation: Relation, converters: Mapping[str, Converter]) -> None:
+        self._relations[relation.oid] = relation, converters
+        self._layouts.pop(relation.oid, None)
+
+    def advance(self, lsn: int) -> None:
+        """Nothing else committed before `lsn`."""
+        if not self.in_transaction and lsn > self.offset.lsn:
+            self.offset = replace(self.offset, lsn=lsn)
+
+    def add(self, message: Begin | Change | Truncate | Commit | Keepalive, size: int) -> None:
+        if isinstance(message, Change | Truncate):
+            self._change(message, size)
+        elif isinstance(message, Begin):
+            self._begin(message)
+        elif isinstance(message, Commit):
+            self._transaction = None
+            self._release(message.end_lsn, None)
+        else:
+            self.advance(message.lsn)
+
+    def take(self) -> list[Event]:
+        ready, self._ready = self._ready, []
+        return ready
+
+    def _begin(self, begin: Begin) -> None:
+        commit_lsn, self._changes_stored = self.offset.piece or (begin.commit_lsn, 0)
+        if commit_lsn != begin.commit_lsn:
+            raise ProtocolError("the server did not resume with the transaction that is stored in part")
+        self._transaction = begin
+        self._changes_seen = 0
+
+    def _change(self, change: Change | Truncate, size: int) -> None:
+        if self._transaction is None:
+            raise ProtocolError("the server sent a change outside a transaction")
+        # Changes are counted because several can share an LSN.
+        self._changes_seen += 1
+        if self._changes_seen <= self._changes_stored:
+            return
+        if isinstance(change, Truncate):
+            self._forget(() if self._ignore_truncate else change.oids)
+        elif layout := self._layout(change.oid):
+            self._open += events_of(change, layout, self._transaction)
+            self._open_bytes += size
+        if self._open_bytes > MAX_TRANSACTION_BYTES:
+            self._release(self.offset.lsn, (self._transaction.commit_lsn, self._changes_seen))
+
+    def _release(self, lsn: int, piece: tuple[int, int] | None) -> None:
+        self._ready += self._open
+        self._open, self._open_bytes = [], 0
+        self.offset = replace(self.offset, lsn=lsn, piece=piece, captured=self._captured)
+
+    def _layout(self, oid: int) -> Layout | None:
+        if oid not in self._layouts:
+            relation, converters = self._relations[oid]
+            table = next((each.table for each in self._captured if each.table.oid == oid), None)
+            if table and _has_key_of(relation, table):
+                self._layouts[oid] = Layout(table, converters)
+            else:
+                self._forget((oid,))
+        return self._layouts[oid]
+
+    def _forget(self, oids: tuple[int, ...]) -> None:
+        self._captured = tuple(each for each in self._captured if each.table.oid not in oids)
+        self._layouts.update(dict.fromkeys(oids))
+
+
+def _has_key_of(relation: Relation, table: Table) -> bool:
+    key = {Column(column.name, column.type_oid) for column in table.key}
+    return key <= set(relation.columns) if relation.identity is None else key == set(relation.identity)

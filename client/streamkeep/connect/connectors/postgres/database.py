@@ -1,0 +1,137 @@
+"""Connections to PostgreSQL, with the session settings that the source relies on."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any, cast
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.rows import namedtuple_row
+
+from streamkeep.connect import Refused, Unavailable
+from streamkeep.connect.connectors.postgres.pgoutput import Column, Row
+from streamkeep.connect.connectors.postgres.values import OUTPUT_SETTINGS, Converter, DerivedType, Types
+
+CONNECTION_DEFAULTS = {
+    "connect_timeout": "10",
+    "keepalives_idle": "10",
+    "keepalives_interval": "5",
+    "tcp_user_timeout": "30000",
+    "target_session_attrs": "primary",
+}
+"""A server that vanishes without closing the connection is noticed within 30 s."""
+
+_SESSION_SETTINGS = OUTPUT_SETTINGS | {
+    "statement_timeout": "0",
+    "idle_in_transaction_session_timeout": "0",
+    "idle_session_timeout": "0",
+    "cursor_tuple_fraction": "1",
+    # Fail rather than copy only the rows that a policy shows.
+    "row_security": "off",
+}
+# libpq gives no SQLSTATE for a failed login. A message in another language is retried instead.
+LOGIN_REFUSED = re.compile(r'authentication failed|no password supplied|pg_hba\.conf|" does not exist')
+
+_DERIVED_TYPES = """
+with recursive derived as not materialized (
+    select oid, typbasetype as base, null as delimiter from pg_type where typtype = 'd'
+    union all
+    select a.oid, e.oid, e.typdelim::text from pg_type a
+    join pg_type e on e.oid = a.typelem and e.typarray = a.oid
+), needed as (
+    select * from derived where oid = any($1::oid[])
+    union
+    select derived.* from derived join needed on derived.oid = needed.base
+)
+select * from needed
+"""
+
+
+class SetupError(Refused):
+    """Something that an administrator can mend in the database, with the connector's settings unchanged."""
+
+
+class Database:
+    """One connection in autocommit mode. Parameters are written `$1`, so `%` in a name needs no escape."""
+
+    def __init__(self, connection: psycopg.AsyncConnection[Any]) -> None:
+        self.connection = connection
+        self.major_version = connection.info.server_version // 10_000
+        self._converters: dict[int, Converter] = {}
+
+    async def run(self, statement: str) -> None:
+        await self.connection.execute(statement)
+
+    async def rows(self, query: str, *parameters: object) -> list[Any]:
+        """As named tuples."""
+        cursor = self.connection.cursor(row_factory=namedtuple_row)
+        await cursor.execute(query, parameters or None)
+        return await cursor.fetchall()
+
+    async def row(self, query: str, *parameters: object) -> Any:
+        return next(iter(await self.rows(query, *parameters)), None)
+
+    async def value(self, query: str, *parameters: object) -> Any:
+        row = await self.row(query, *parameters)
+        return None if row is None else row[0]
+
+    async def texts(self, query: str, *parameters: object) -> tuple[list[Column], list[Row]]:
+        """The result as the server's text, which is what the replication stream carries too."""
+        cursor = await self.connection.execute(query, parameters or None)
+        result = cursor.pgresult
+        assert result is not None
+        fields, text = range(result.nfields), result.get_value
+        columns = [Column(cast(bytes, result.fname(field)).decode(), result.ftype(field)) for field in fields]
+        return columns, [[text(row, field) for field in fields] for row in range(result.ntuples)]
+
+    async def converters(self, columns: Sequence[Column]) -> dict[str, Converter]:
+        if unknown := [oid for _, oid in columns if oid not in self._converters]:
+            rows = await self.rows(_DERIVED_TYPES, unknown)
+            derived = {row.oid: DerivedType(row.base, row.delimiter) for row in rows}
+            types = Types(derived, await self.value("select scale(0::money::numeric)"))
+            self._converters.update({oid: types.converter(oid) for oid in unknown})
+        return {name: self._converters[oid] for name, oid in columns}
+
+
+class Server:
+    """Opens connections under one application name, by which a connector knows its own."""
+
+    def __init__(self, dsn: str, application: str) -> None:
+        try:
+            given = conninfo_to_dict(dsn)
+        except psycopg.ProgrammingError:
+            # libpq's message quotes the string, which may hold the password.
+            raise Refused("dsn is not a connection string such as postgresql://user@host/database") from None
+        options = [
+            str(given.get("options", "")),
+            *(f"-c {name}={value}" for name, value in _SESSION_SETTINGS.items()),
+        ]
+        fixed = {"options": " ".join(options), "client_encoding": "UTF8", "application_name": application}
+        self._conninfo = make_conninfo("", **{**CONNECTION_DEFAULTS, **given, **fixed})
+        self.has_several_hosts = "," in str(given.get("host") or given.get("hostaddr"))
+
+    @asynccontextmanager
+    async def connect(self, **parameters: str) -> AsyncIterator[Database]:
+        connection = await psycopg.AsyncConnection.connect(
+            make_conninfo(self._conninfo, **parameters),
+            autocommit=True,
+            prepare_threshold=None,
+            cursor_factory=psycopg.AsyncRawCursor,
+        )
+        try:
+            yield Database(connection)
+        finally:
+            await connection.close()
+
+
+@contextmanager
+def translated_errors() -> Iterator[None]:
+    try:
+        yield
+    except psycopg.Error as error:
+        if error.sqlstate is None and LOGIN_REFUSED.search(str(error)):
+            raise SetupError(f"cannot log in to PostgreSQL; check dsn: {error}") from error
+        raise Unavailable(f"PostgreSQL: {error}") from error

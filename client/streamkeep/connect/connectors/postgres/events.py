@@ -1,0 +1,64 @@
+"""A change to one row, and the layout that gives its values names and types. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import cast
+
+from streamkeep.connect.connectors.postgres.offset import Table
+from streamkeep.connect.connectors.postgres.pgoutput import UNCHANGED, Begin, Change, Row
+from streamkeep.connect.connectors.postgres.values import Converter
+
+
+class Layout:
+    """A table's columns at one point in its history."""
+
+    def __init__(self, table: Table, converters: Mapping[str, Converter]) -> None:
+        self.table = table
+        self.names = list(converters)
+        self.key_names = [column.name for column in table.key]
+        self._converters = list(converters.values())
+        self._key_indexes = [self.names.index(name) for name in self.key_names]
+
+    def values(self, row: Row) -> dict[str, object]:
+        """Columns whose value is not known are left out."""
+        return {
+            name: None if text is None else convert(text)
+            for name, convert, text in zip(self.names, self._converters, row, strict=True)
+            if text is not UNCHANGED
+        }
+
+    def key_texts(self, row: Row) -> tuple[str, ...]:
+        return tuple(cast(bytes, row[index]).decode() for index in self._key_indexes)
+
+
+@dataclass(slots=True)
+class Event:
+    op: str
+    layout: Layout
+    transaction: Begin
+    lsn: int
+    old: Row
+    new: Row
+    fetched: Mapping[str, object] | None = None
+    """Values read from the table for the columns that are UNCHANGED in `new`."""
+
+    def key_texts(self) -> tuple[str, ...]:
+        return self.layout.key_texts(self.new or self.old)
+
+
+def events_of(change: Change, layout: Layout, transaction: Begin) -> Sequence[Event]:
+    """One event, or a delete and an insert if an update changed the key."""
+    old, new = change.old, change.new
+    if old and new:
+        # A TOASTed value is never NULL or empty, so a NULL in the old row means that it was not sent.
+        new = [
+            before if after is UNCHANGED and before else after for before, after in zip(old, new, strict=True)
+        ]
+        if layout.key_texts(old) != layout.key_texts(new):
+            return (
+                Event("d", layout, transaction, change.lsn, old, []),
+                Event("c", layout, transaction, change.lsn, [], new),
+            )
+    return (Event(change.op, layout, transaction, change.lsn, old, new),)

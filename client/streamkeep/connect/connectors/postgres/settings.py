@@ -1,0 +1,90 @@
+"""The source's settings, and the names that follow from them."""
+
+from __future__ import annotations
+
+import re
+import zlib
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+from streamkeep.connect import Context, Secret
+
+_IDENTIFIER = r'"(?:[^"\0]|"")+"|[\w$]+'
+_TABLE_NAME = re.compile(rf"(?:({_IDENTIFIER})\.)?({_IDENTIFIER})")
+
+
+def quote(identifier: str) -> str:
+    return '"' + identifier.replace('"', '""') + '"'
+
+
+class TableName(NamedTuple):
+    schema: str
+    table: str
+
+    @classmethod
+    def parse(cls, text: str) -> TableName:
+        found = _TABLE_NAME.fullmatch(text)
+        if found is None:
+            raise ValueError(f'tables: {text!r} is not a name such as public.orders or sales."Order Lines"')
+        return cls(_unquote(found[1] or "public"), _unquote(found[2]))
+
+    def __str__(self) -> str:
+        """Quoted for SQL."""
+        return f"{quote(self.schema)}.{quote(self.table)}"
+
+
+@dataclass
+class Settings:
+    dsn: Secret
+    """A libpq connection string or URL. For failover, list the primary and its standby."""
+    tables: list[str]
+    """The tables, written as in SQL. The default schema is `public`. A table added later is copied."""
+    topic_prefix: str = ""
+    """Topics are named `<prefix>.<schema>.<table>`. The default is the connector's name."""
+    format: Literal["table", "debezium"] = "table"
+    """`table` writes rows and tombstones to compacted topics; `debezium` writes Debezium's envelope."""
+    initial_snapshot: bool = True
+    """Whether the first start copies the existing rows."""
+    on_truncate: Literal["snapshot", "ignore"] = "snapshot"
+    """After TRUNCATE, write tombstones and copy the table again, or leave the old rows in the topic."""
+    on_lost_slot: Literal["stop", "snapshot"] = "stop"
+    """When changes are missing from the slot, stop, or make a new slot and copy all tables again."""
+    slot: str = ""
+    """A name for the replication slot, which the connector creates and drops. The default is unique."""
+    publication: str = ""
+    """An existing publication, which is never changed. By default the connector manages its own."""
+
+    def __post_init__(self) -> None:
+        if not self.table_names():
+            raise ValueError("tables: name at least one table")
+        if not re.fullmatch(r"[a-z0-9_]{0,63}", self.slot):
+            raise ValueError("slot: use at most 63 lower-case letters, digits and underscores")
+        if not re.fullmatch(r"(?!__)[A-Za-z0-9._-]{0,100}", self.topic_prefix):
+            raise ValueError("topic_prefix: use at most 100 letters, digits and . _ -, without a leading __")
+
+    def table_names(self) -> list[TableName]:
+        return [TableName.parse(text) for text in self.tables]
+
+
+class Names:
+    """What one connector's objects are called."""
+
+    def __init__(self, settings: Settings, context: Context) -> None:
+        self.stem = f"streamkeep_{re.sub('[^a-z0-9]', '_', context.name.lower())[:32]}_"
+        self.application = self.stem + context.id
+        self.slot = settings.slot or self.application
+        self.publication = settings.publication or self.application
+        prefix = settings.topic_prefix or context.name
+        self.topics = {".".join([prefix, *map(_topic_part, name)]): name for name in settings.table_names()}
+
+
+def _unquote(identifier: str) -> str:
+    if identifier.startswith('"'):
+        return identifier[1:-1].replace('""', '"')
+    return identifier.encode().lower().decode()  # PostgreSQL folds only ASCII letters.
+
+
+def _topic_part(identifier: str) -> str:
+    """The checksum keeps names apart that differ only in replaced characters."""
+    safe = re.sub(r"[^A-Za-z0-9_-]", "_", identifier)
+    return safe if safe == identifier else f"{safe}-{zlib.crc32(identifier.encode()):08x}"

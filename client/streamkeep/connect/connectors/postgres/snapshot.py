@@ -1,0 +1,92 @@
+"""Reads tables as they were at one position of the WAL."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+from psycopg import sql
+
+from streamkeep.connect import Unavailable
+from streamkeep.connect.connectors.postgres.catalog import from_clause, key_list
+from streamkeep.connect.connectors.postgres.database import Database, Server
+from streamkeep.connect.connectors.postgres.events import Event, Layout
+from streamkeep.connect.connectors.postgres.formats import SNAPSHOT_XID
+from streamkeep.connect.connectors.postgres.lookups import key_literal
+from streamkeep.connect.connectors.postgres.offset import Table
+from streamkeep.connect.connectors.postgres.pgoutput import Begin, Column, Row, parse_lsn
+from streamkeep.connect.connectors.postgres.settings import quote
+from streamkeep_common.limits import MIB
+
+_FIRST_PAGE_ROWS = 16
+_MAX_PAGE_ROWS = 2000
+_PAGE_BYTES = 4 * MIB
+# Generated columns are left out, as they are in the stream.
+_COLUMNS = """
+select attname, atttypid from pg_attribute
+where attrelid = $1 and attnum > 0 and not attisdropped and attgenerated = '' order by attnum
+"""
+# pg_class is read as of the snapshot, while the functions answer for the present.
+_REWRITTEN = """
+select $1::oid <> to_regclass(format('%I.%I', $2::text, $3::text))::oid or exists (
+    select from pg_class where (oid = $1::oid or oid in (select relid from pg_partition_tree($1::oid)))
+    and relfilenode <> pg_relation_filenode(oid)
+)
+"""
+
+
+class Snapshot:
+    """Sees exactly the transactions that committed before `lsn`."""
+
+    def __init__(self, database: Database, lsn: int, taken_ms: int) -> None:
+        self.database = database
+        self.lsn = lsn
+        self._transaction = Begin(lsn, taken_ms, SNAPSHOT_XID)
+
+    def event(self, op: str, layout: Layout, row: Row) -> Event:
+        return Event(op, layout, self._transaction, self.lsn, [], row)
+
+    async def lock(self, table: Table) -> None:
+        """Keep DDL off this table, and release the previous one."""
+        await self.database.run(f"rollback to unlocked; lock {from_clause(table)} in access share mode")
+        # TRUNCATE and a rewriting ALTER TABLE make a table look empty to older snapshots.
+        if await self.database.value(_REWRITTEN, table.oid, table.schema, table.name):
+            raise Unavailable(f"the table {table.name} was rewritten before it was copied")
+
+    async def layout(self, table: Table) -> Layout:
+        columns = [Column(*row) for row in await self.database.rows(_COLUMNS, table.oid)]
+        return Layout(table, await self.database.converters(columns))
+
+    async def key_layout(self, table: Table) -> Layout:
+        columns = [Column(column.name, column.type_oid) for column in table.key]
+        return Layout(table, await self.database.converters(columns))
+
+    async def pages(self, layout: Layout, after: Sequence[str] | None = None) -> AsyncIterator[list[Row]]:
+        """The rows in key order, so that an interrupted copy can go on `after` its last key."""
+        table, columns = layout.table, ", ".join(map(quote, layout.names))
+        condition = f"({key_list(table)}) > ({key_literal(table, after)})" if after else "true"
+        query = f"select {columns} from {from_clause(table)} t where {condition} order by {key_list(table)}"
+        await self.database.run(f"declare pages no scroll cursor for {query}")
+        count = _FIRST_PAGE_ROWS
+        while rows := (await self.database.texts(f"fetch {count} from pages"))[1]:
+            yield rows
+            size = sum(len(text) for row in rows for text in row if isinstance(text, bytes))
+            count = min(_MAX_PAGE_ROWS, count * 4, count * _PAGE_BYTES // (size + 1) + 1)
+        await self.database.run("close pages")
+
+
+@asynccontextmanager
+async def take_snapshot(server: Server) -> AsyncIterator[Snapshot]:
+    """Only a new slot ties a snapshot to a position. A temporary one is held until the import."""
+    async with server.connect() as database:
+        async with server.connect(replication="database") as exporter:
+            name = f"streamkeep_snapshot_{exporter.connection.info.backend_pid}"
+            slot = await exporter.row(
+                f"CREATE_REPLICATION_SLOT {name} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT"
+            )
+            await database.run("begin isolation level repeatable read read only")
+            await database.run(
+                f"set transaction snapshot {sql.quote(slot.snapshot_name)}; savepoint unlocked"
+            )
+        taken_ms = await database.value("select (extract(epoch from now()) * 1000)::int8")
+        yield Snapshot(database, parse_lsn(slot.consistent_point), taken_ms)

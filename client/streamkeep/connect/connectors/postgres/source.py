@@ -1,0 +1,131 @@
+"""The connector class, which holds the connections and background tasks of a reader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from dataclasses import dataclass
+from functools import cached_property
+
+from streamkeep.connect import Source, TopicSpec, Unavailable
+from streamkeep.connect.connectors.postgres.database import Server, SetupError, translated_errors
+from streamkeep.connect.connectors.postgres.health import Health
+from streamkeep.connect.connectors.postgres.installation import Installation
+from streamkeep.connect.connectors.postgres.offset import JsonOffset, Offset, load_offset
+from streamkeep.connect.connectors.postgres.progress import Progress
+from streamkeep.connect.connectors.postgres.reader import Batches, Reader
+from streamkeep.connect.connectors.postgres.settings import Names, Settings
+from streamkeep.connect.connectors.postgres.stream import ReplicationStream
+from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.seams.tasks import start_task
+
+CONFIRM_INTERVAL_S = 0.5
+HEALTH_INTERVAL_S = 5.0
+
+
+@dataclass
+class Postgres(Settings, Source[JsonOffset]):
+    """The rows of PostgreSQL tables and every change to them, exactly once and in commit order."""
+
+    incremental_offsets = True
+
+    async def check(self) -> None:
+        async with self._installation() as installation:
+            await installation.check()
+            async with self._server.connect(replication="database") as replication:
+                await replication.run("IDENTIFY_SYSTEM")
+
+    async def delete(self) -> None:
+        async with self._installation() as installation:
+            await installation.remove()
+
+    async def initial_topics(self) -> Sequence[str]:
+        return list(self._names.topics)
+
+    def topic_spec(self, topic: str) -> TopicSpec:  # noqa: ARG002 - all topics are alike
+        return TopicSpec(settings={"cleanup_policy": "compact"} if self.format == "table" else {})
+
+    async def read(self, part: str, offset: JsonOffset | None) -> Batches:  # noqa: ARG002 - there is one part
+        has_slot = offset is not None
+        try:
+            async with AsyncExitStack() as stack:
+                reader = await self._start(stack, load_offset(offset) if offset else None)
+                has_slot = True
+                async for batch in await stack.enter_async_context(aclosing(reader.batches())):
+                    yield batch
+        except SetupError as error:
+            if has_slot:
+                # Its WAL piles up, so the connector goes on by itself as soon as the database is mended.
+                raise Unavailable(str(error)) from error
+            raise
+
+    async def stored(self, part: str, offset: JsonOffset) -> None:  # noqa: ARG002 - there is one part
+        self._progress.stored(offset)
+
+    @cached_property
+    def _names(self) -> Names:
+        return Names(self, self.context)
+
+    @cached_property
+    def _server(self) -> Server:
+        return Server(self.dsn, self._names.application)
+
+    @asynccontextmanager
+    async def _installation(self) -> AsyncIterator[Installation]:
+        with translated_errors():
+            async with self._server.connect() as database:
+                yield Installation(database, self, self._names)
+
+    async def _start(self, stack: AsyncExitStack, stored: Offset | None) -> Reader:
+        clock = RealClock()
+        self.context.details["phase"] = "connecting"
+        installation = await stack.enter_async_context(self._installation())
+        health = Health(self._server, installation.database, self._names, self.context)
+        await health.report()
+        await installation.check()
+        replication = await stack.enter_async_context(self._server.connect(replication="database"))
+        self.context.details["phase"] = "opening the slot (a new one waits for open transactions to end)"
+        start = await installation.start(replication, stored)
+        stream = ReplicationStream(replication, clock)
+        await stream.start(self._names, start.lsn)
+        # Only now that the slot is held can nobody else move it.
+        if gap := await installation.slot.gap_after(start):
+            raise Unavailable(gap)
+        progress = self._progress = Progress(start, stored)
+
+        async def confirm() -> None:
+            stream.confirm(progress.stored_lsn)
+
+        await stack.enter_async_context(_repeating(confirm, CONFIRM_INTERVAL_S, stream))
+        await stack.enter_async_context(_repeating(health.report, HEALTH_INTERVAL_S, stream))
+        return Reader(
+            server=self._server,
+            installation=installation,
+            stream=stream,
+            progress=progress,
+            context=self.context,
+            clock=clock,
+        )
+
+
+@asynccontextmanager
+async def _repeating(
+    work: Callable[[], Awaitable[None]], interval_s: float, stream: ReplicationStream
+) -> AsyncIterator[None]:
+    """Goes on while a slow cluster holds the reader. A failure reaches the reader through the stream."""
+
+    async def repeat() -> None:
+        try:
+            while True:
+                await work()
+                await asyncio.sleep(interval_s)
+        except Exception as error:
+            stream.abort(error)
+
+    task = start_task(repeat())
+    try:
+        yield
+    finally:
+        task.cancel()
+        await asyncio.wait([task])

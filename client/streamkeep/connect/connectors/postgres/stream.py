@@ -1,0 +1,105 @@
+"""The replication connection in COPY BOTH mode, which psycopg offers only through its libpq wrapper."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+
+import psycopg
+from psycopg.pq import ExecStatus
+
+from streamkeep.connect import Unavailable
+from streamkeep.connect.connectors.postgres.database import Database
+from streamkeep.connect.connectors.postgres.pgoutput import format_lsn, status_update
+from streamkeep.connect.connectors.postgres.settings import Names, quote
+from streamkeep_common.limits import MIB
+from streamkeep_common.seams import Clock
+
+_RECEIVE_BYTES = MIB // 4
+
+
+class ReplicationStream:
+    """Reads only when asked to, so a slow cluster holds the server back by TCP."""
+
+    def __init__(self, replication: Database, clock: Clock) -> None:
+        self.received: deque[bytes] = deque()
+        self._libpq = replication.connection.pgconn
+        self._socket = self._libpq.socket
+        self._clock = clock
+        self._readable = asyncio.Event()
+        self._is_waiting = False
+        self._failure: BaseException | None = None
+
+    async def start(self, names: Names, lsn: int) -> None:
+        publication = quote(names.publication).replace("'", "''")
+        options = f"proto_version '1', publication_names '{publication}'"
+        self._libpq.send_query(
+            f"START_REPLICATION SLOT {quote(names.slot)} LOGICAL {format_lsn(lsn)} ({options})".encode()
+        )
+        while self._libpq.is_busy():
+            await self._wait()
+        result = self._libpq.get_result()
+        if result is None or result.status != ExecStatus.COPY_BOTH:
+            raise _ended(result)
+
+    async def receive(self) -> None:
+        """Return when `received` is not empty."""
+        await asyncio.sleep(0)
+        self._raise_failure()
+        while not self.received and not self._read_available():
+            await self._wait()
+
+    def confirm(self, lsn: int) -> None:
+        """Let the server discard the WAL before `lsn`. It also shows the server that the reader is alive."""
+        self._raise_failure()
+        self._libpq.put_copy_data(status_update(lsn, self._clock.now_ms()))
+        self._libpq.flush()
+
+    def abort(self, failure: BaseException) -> None:
+        """Disconnect now, even if nobody is reading: a server that shuts down waits for its readers."""
+        if self._failure is None:
+            self._stop_waiting()
+            self._failure = failure
+            self._libpq.finish()
+
+    def _read_available(self) -> int:
+        total = 0
+        while total < _RECEIVE_BYTES:
+            size, data = self._libpq.get_copy_data(1)
+            if size == 0:
+                self._libpq.consume_input()
+                size, data = self._libpq.get_copy_data(1)
+            if size == 0:
+                break
+            if size < 0:
+                raise _ended(None if self._libpq.is_busy() else self._libpq.get_result())
+            self.received.append(bytes(data))
+            total += size
+        return total
+
+    async def _wait(self) -> None:
+        self._readable.clear()
+        self._is_waiting = True
+        asyncio.get_running_loop().add_reader(self._socket, self._readable.set)
+        try:
+            await self._readable.wait()
+        finally:
+            self._stop_waiting()
+        self._raise_failure()
+        self._libpq.consume_input()
+
+    def _stop_waiting(self) -> None:
+        # Once the socket is closed, its number may be another connection's.
+        if self._is_waiting:
+            self._is_waiting = False
+            asyncio.get_running_loop().remove_reader(self._socket)
+            self._readable.set()
+
+    def _raise_failure(self) -> None:
+        if self._failure is not None:
+            raise self._failure
+
+
+def _ended(result: psycopg.pq.abc.PGresult | None) -> Unavailable:
+    reason = result.error_message.decode(errors="replace").strip() if result else ""
+    return Unavailable(f"PostgreSQL ended the replication stream: {reason or 'it is shutting down'}")

@@ -1,0 +1,69 @@
+"""Connects to the database, and decides whether a record or the database is to blame for an error."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import psycopg
+import sqlalchemy as sa
+
+from streamkeep.connect import Refused, Rejected, Unavailable
+from streamkeep.connect.connectors.postgres.database import CONNECTION_DEFAULTS, LOGIN_REFUSED
+
+# A writer that was cut off must not keep the lock on its offset for ever.
+_SESSION_OPTIONS = "-c idle_in_transaction_session_timeout=30s -c lock_timeout=60s -c timezone=UTC"
+# Bad data, a constraint, a view's check option, a value too large for an index, RAISE in a trigger.
+_ROW_SQLSTATES = ("22", "23", "44", "54", "P0001")
+
+
+def create_engine(text: str) -> sa.Engine:
+    try:
+        url = sa.make_url(text)
+    except (sa.exc.ArgumentError, ValueError):
+        raise Refused(
+            "url is not a URL such as postgresql://user@host/database or sqlite:///file.db"
+        ) from None
+    if url.get_backend_name() in ("postgres", "postgresql"):
+        options = f"{_SESSION_OPTIONS} {url.query.get('options', '')}"
+        query = {**CONNECTION_DEFAULTS, **url.query, "options": options, "client_encoding": "utf8"}
+        url = url.set(drivername="postgresql+psycopg", query=query)
+    if url.get_backend_name() == "sqlite" and url.database in (None, "", ":memory:"):
+        raise Refused("url names no file; write sqlite:///relative.db or sqlite:////absolute.db")
+    try:
+        return sa.create_engine(url, hide_parameters=True, pool_pre_ping=True)
+    except (ImportError, sa.exc.ArgumentError) as error:
+        raise Refused(f"cannot use a {url.drivername} URL; is its driver installed? {error}") from error
+
+
+@contextmanager
+def translated_errors() -> Iterator[None]:
+    try:
+        yield
+    except (sa.exc.DBAPIError, psycopg.Error) as error:
+        cause = _driver_error(error)
+        if (
+            isinstance(cause, psycopg.OperationalError)
+            and not cause.sqlstate
+            and LOGIN_REFUSED.search(str(cause))
+        ):
+            raise Refused(f"cannot log in to the database; check url: {cause}") from error
+        raise Unavailable(f"the database failed: {cause}") from error
+
+
+@contextmanager
+def rejecting_bad_rows() -> Iterator[None]:
+    try:
+        yield
+    except (sa.exc.DBAPIError, psycopg.Error) as error:
+        cause = _driver_error(error)
+        sqlstate = getattr(cause, "sqlstate", None) or ""
+        if sqlstate.startswith(_ROW_SQLSTATES) or isinstance(
+            error, sa.exc.DataError | sa.exc.IntegrityError | psycopg.DataError
+        ):
+            raise Rejected(f"the record does not fit its table: {cause}") from error
+        raise
+
+
+def _driver_error(error: Exception) -> BaseException | None:
+    return error.orig if isinstance(error, sa.exc.DBAPIError) else error

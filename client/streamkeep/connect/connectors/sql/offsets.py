@@ -1,0 +1,53 @@
+"""The table in which the sink keeps the next offset of each partition."""
+
+from __future__ import annotations
+
+import sqlalchemy as sa
+
+from streamkeep.connect import Context, Partition, Range, Unavailable
+
+
+class OffsetTable:
+    def __init__(self, schema: str | None, name: str, context: Context) -> None:
+        self._context = context
+        self.table = sa.Table(
+            name,
+            sa.MetaData(schema),
+            sa.Column("connector_id", sa.String(64), primary_key=True),
+            sa.Column("topic_id", sa.String(64), primary_key=True),
+            sa.Column("partition_number", sa.Integer, primary_key=True, autoincrement=False),
+            sa.Column("next_offset", sa.BigInteger, nullable=False),
+            sa.Column("connector", sa.String(255), nullable=False),
+            sa.Column("topic", sa.String(255), nullable=False),
+        )
+
+    def read(self, connection: sa.Connection, partition: Partition) -> int:
+        """Creates the partition's row, so that `advance` always has one to compare with."""
+        key = self._key(partition)
+        stored: int | None = connection.scalar(
+            sa.select(self.table.c.next_offset).filter_by(**key).with_for_update()
+        )
+        if stored is None:
+            row = {**key, "next_offset": 0, "connector": self._context.name, "topic": partition.topic}
+            connection.execute(self.table.insert(), row)
+        return stored or 0
+
+    def advance(self, connection: sa.Connection, span: Range) -> None:
+        """Compare and set. The row stays locked until the transaction ends, so only one writer can win."""
+        update = self.table.update().filter_by(**self._key(span.partition), next_offset=span.start)
+        if connection.execute(update.values(next_offset=span.end)).rowcount != 1:
+            topic, number, _ = span.partition
+            raise Unavailable(
+                f"another writer has moved the stored offset of {topic}-{number} from {span.start}"
+            )
+
+    def delete(self, connection: sa.Connection) -> None:
+        if sa.inspect(connection).has_table(self.table.name, self.table.schema):
+            connection.execute(self.table.delete().filter_by(connector_id=self._context.id))
+
+    def _key(self, partition: Partition) -> dict[str, object]:
+        return {
+            "connector_id": self._context.id,
+            "topic_id": partition.topic_id,
+            "partition_number": partition.number,
+        }

@@ -1,0 +1,65 @@
+"""The connector class, which runs a writer on a thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import TypeVar
+
+from streamkeep.connect import Partition, Range, Record, TransactionalSink
+from streamkeep.connect.connectors.sql.engine import translated_errors
+from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.connect.connectors.sql.writer import Writer
+from streamkeep_common.seams.real.workers import RealWorker, RealWorkers
+
+T = TypeVar("T")
+
+_CLOSE_TIMEOUT_S = 2
+
+
+@dataclass
+class Sql(Settings, TransactionalSink):
+    """JSON records as rows of PostgreSQL, SQLite or another SQL database, exactly once."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self._thread: RealWorker | None = None
+
+    async def open(self) -> None:
+        self._writer = Writer(self, self.context)
+        self._thread = RealWorkers().start(f"sql-{self.context.name}")
+
+    async def close(self) -> None:
+        thread, self._thread = self._thread, None
+        if thread is not None:
+            thread.run(self._writer.close)
+            # A write that waits for a lock may finish later: the stored offset keeps it from doing harm.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_CLOSE_TIMEOUT_S):
+                    await thread.close()
+
+    async def check(self) -> None:
+        await self._run_alone(Writer.check)
+
+    async def delete(self) -> None:
+        await self._run_alone(Writer.delete_offsets)
+
+    async def stored_offset(self, partition: Partition) -> int:
+        return await self._run(lambda writer: writer.stored_offset(partition))
+
+    async def write_range(self, span: Range, records: Sequence[Record]) -> None:
+        await self._run(lambda writer: writer.write(span, records))
+
+    async def _run(self, work: Callable[[Writer], T]) -> T:
+        assert self._thread is not None
+        with translated_errors():
+            return await self._thread.run(lambda: work(self._writer))
+
+    async def _run_alone(self, work: Callable[[Writer], None]) -> None:
+        await self.open()
+        try:
+            await self._run(work)
+        finally:
+            await self.close()

@@ -1,0 +1,149 @@
+"""The sink's transactions. Every method blocks."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import sqlalchemy as sa
+
+from streamkeep.connect import Context, Partition, Range, Record, Refused, Unavailable
+from streamkeep.connect.connectors.sql import ddl
+from streamkeep.connect.connectors.sql.dialect import Dialect
+from streamkeep.connect.connectors.sql.engine import create_engine, rejecting_bad_rows
+from streamkeep.connect.connectors.sql.offsets import OffsetTable
+from streamkeep.connect.connectors.sql.postgresql import PostgresDialect
+from streamkeep.connect.connectors.sql.rows import Entry, Run, Table, key_fields, parse, plan_runs
+from streamkeep.connect.connectors.sql.settings import Settings
+
+_PRIVILEGES = {"upsert": ("SELECT", "INSERT", "UPDATE", "DELETE"), "insert": ("SELECT", "INSERT")}
+
+
+class Writer:
+    def __init__(self, settings: Settings, context: Context) -> None:
+        self._settings = settings
+        self._engine = create_engine(settings.url)
+        self._offsets = OffsetTable(settings.schema, settings.offsets_table, context)
+
+    def close(self) -> None:
+        self._engine.dispose()
+
+    def check(self) -> None:
+        """A table that is named after its topic is checked at the first write."""
+        if self._is_new_file():
+            return
+        with self._engine.connect() as connection:
+            self._look_up_offsets(connection)
+            if "{" not in self._settings.table and (
+                table := self._look_up_target(connection, self._settings.table)
+            ):
+                self._keyed(table)
+
+    def stored_offset(self, partition: Partition) -> int:
+        with self._engine.begin() as connection:
+            if self._look_up_offsets(connection) is None:
+                self._offsets.table.create(connection)
+            return self._offsets.read(connection, partition)
+
+    def delete_offsets(self) -> None:
+        with self._engine.begin() as connection:
+            self._offsets.delete(connection)
+
+    def write(self, span: Range, records: Sequence[Record]) -> None:
+        topics = {record.topic for record in records}
+        with self._engine.connect() as connection:
+            # In a transaction of its own, because some databases commit at DDL.
+            with connection.begin():
+                plans = [
+                    self._plan(connection, name, records)
+                    for name in sorted(set(map(self._settings.table_of, topics)))
+                ]
+            with rejecting_bad_rows(), connection.begin():
+                self._offsets.advance(connection, span)
+                for table, runs in filter(None, plans):
+                    self._dialect(connection).write(table, runs)
+
+    def _plan(
+        self, connection: sa.Connection, name: str, records: Sequence[Record]
+    ) -> tuple[Table, list[Run]] | None:
+        """For one table: a transform can route the records of a partition to several."""
+        topics = {
+            topic for topic in {record.topic for record in records} if self._settings.table_of(topic) == name
+        }
+        entries = [parse(index, record) for index, record in enumerate(records) if record.topic in topics]
+        table = self._look_up_target(connection, name)
+        if self._settings.auto_create and self._extend(connection, name, table, entries):
+            table = self._look_up_target(connection, name)
+        if table is None:
+            return None  # Only tombstones, for a table that is yet to be created.
+        table = self._keyed(table)
+        return table, plan_runs(table, entries, self._settings)
+
+    def _extend(
+        self, connection: sa.Connection, name: str, table: Table | None, entries: Sequence[Entry]
+    ) -> bool:
+        settings = self._settings
+        if table is not None:
+            return ddl.add_columns(
+                connection, settings.schema, table, (entry.fields or {} for entry in entries)
+            )
+        key = self._key(name, ())
+        rows = [
+            key_fields(entry.key, key, settings) | entry.fields
+            for entry in entries
+            if entry.fields is not None
+        ]
+        if rows:
+            ddl.create_table(connection, settings.schema, name, key, rows)
+        return bool(rows)
+
+    def _key(self, name: str, primary_key: tuple[str, ...]) -> tuple[str, ...]:
+        if self._settings.mode == "insert":
+            return ()
+        if key := self._settings.key_of(name) or primary_key:
+            return key
+        raise Refused(f'the table {name} has no primary key; set key = ["..."], or mode = "insert" to append')
+
+    def _keyed(self, table: Table) -> Table:
+        key = self._key(table.name, table.key)
+        if unknown := [name for name in key if name not in table.columns or table.columns[name].is_generated]:
+            raise Refused(f"key: the table {table.name} has no writable column {unknown[0]!r}")
+        return replace(table, key=key)
+
+    def _look_up_offsets(self, connection: sa.Connection) -> Table | None:
+        return self._look_up(connection, self._settings.offsets_table, "upsert", may_create=True)
+
+    def _look_up_target(self, connection: sa.Connection, name: str) -> Table | None:
+        return self._look_up(connection, name, self._settings.mode, may_create=self._settings.auto_create)
+
+    def _look_up(self, connection: sa.Connection, name: str, mode: str, *, may_create: bool) -> Table | None:
+        if len(name.encode()) > connection.dialect.max_identifier_length:
+            raise Refused(f"table: the name {name} is too long for the database")
+        dialect = self._dialect(connection)
+        _require(dialect.missing_grants(name, _PRIVILEGES[mode]))
+        table = dialect.describe(name)
+        if table is None and not may_create:
+            raise Unavailable(f"the table {name} does not exist; create it, or set auto_create = true")
+        if table is None:
+            _require(dialect.missing_grants(name, ["CREATE"]))
+        return table
+
+    def _dialect(self, connection: sa.Connection) -> Dialect:
+        kind = PostgresDialect if connection.dialect.name == "postgresql" else Dialect
+        return kind(connection, self._settings.schema)
+
+    def _is_new_file(self) -> bool:
+        """Connecting to SQLite would create it."""
+        path = Path(self._engine.url.database or "")
+        if self._engine.name != "sqlite" or path.exists() or not os.access(path.parent, os.W_OK):
+            return False
+        if not self._settings.auto_create:
+            raise Unavailable(f"{path} does not exist; create it, or set auto_create = true")
+        return True
+
+
+def _require(grants: Sequence[str]) -> None:
+    if grants:
+        raise Unavailable("\n  ".join(["the role lacks rights:", *grants]))
