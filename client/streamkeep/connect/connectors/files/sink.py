@@ -19,6 +19,8 @@ class FilesSink(PartitionedSink):
     metadata: bool = False
     """Add the columns `_key`, `_partition`, `_offset`, `_timestamp` and `_deleted`. Tombstones need them."""
 
+    identity_settings = ("path", "format")
+
     def destination(self) -> Folder:
         """The folder."""
         return Folder(self.path)

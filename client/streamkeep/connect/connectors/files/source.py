@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from streamkeep.connect import Batch, Record, Refused, Source
+from streamkeep.connect import Batch, Record, Refused, Source, TopicSpec
 from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
 from streamkeep.connect.connectors.files.reading.listing import File, list_files
@@ -52,6 +52,7 @@ class FilesSource(CsvOptions, Source[Offset]):
     """How long a file must be unchanged to count as completely written. Default: 60, or 2 with `--once`."""
 
     incremental_offsets = True
+    identity_settings = ("path", "topic")
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -79,6 +80,10 @@ class FilesSource(CsvOptions, Source[Offset]):
     async def initial_topics(self) -> list[str]:
         """The topic exists even before the first file does."""
         return [self.topic]
+
+    def topic_spec(self, topic: str) -> TopicSpec:  # noqa: ARG002
+        """Retention goes by the records' times, and would delete old rows as soon as they arrive."""
+        return TopicSpec(settings={"retention_ms": "-1"} if self.timestamp else {})
 
     async def read(self, part: str, offset: Offset | None) -> AsyncIterator[Batch[Offset]]:  # noqa: ARG002
         """Scan the folder. With `--once`, scan again when files that were just written have settled."""

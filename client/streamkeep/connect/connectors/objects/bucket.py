@@ -15,6 +15,7 @@ from obstore.store import from_url
 from streamkeep.connect import Unavailable
 
 _SCHEMES = ("s3", "gs", "az", "abfs", "abfss")
+_CLIENT_OPTIONS = ("allow_http", "proxy_url", "timeout")
 _REQUEST_TIMEOUT = timedelta(minutes=5)
 _ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", re.DOTALL)
 
@@ -31,10 +32,12 @@ class Bucket:
         self._url = url
         self._is_conditional = options.get("conditional_put") != "disabled"
         client: Any = {"timeout": _REQUEST_TIMEOUT}
+        client |= {name: value for name, value in options.items() if name in _CLIENT_OPTIONS}
+        options = {name: value for name, value in options.items() if name not in _CLIENT_OPTIONS}
         if endpoint := str(options.get("endpoint", "")):
             if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
                 raise ValueError("options: endpoint must be a URL such as https://host:9000")
-            client["allow_http"] = endpoint.startswith("http://")
+            client.setdefault("allow_http", endpoint.startswith("http://"))
         try:
             # The library retries briefly. Longer outages are the runtime's, which shows them in the status.
             self._store = from_url(url, client_options=client, retry_config={"max_retries": 2}, **options)

@@ -23,6 +23,8 @@ class ObjectsSink(PartitionedSink):
     """Secret options, such as `secret_access_key`. Default: the provider's environment variables, and then
     the machine's own identity."""
 
+    identity_settings = ("url", "options", "format")
+
     def destination(self) -> Destination:
         """The bucket or the folder."""
         if self.url.startswith("file:///"):

@@ -48,6 +48,8 @@ class TapSource(Source[Offset]):
     buffer_bytes: int = 64 * MIB
     """How much may wait for a STATE message. More is written without one, and a failure then repeats it."""
 
+    identity_settings = ("command", "settings", "topic_prefix")
+
     def __post_init__(self) -> None:
         if not self.command:
             raise ValueError("command: must not be empty")
