@@ -3,6 +3,8 @@
 import io
 import itertools
 import json
+import tomllib
+from tests.integration.documents import blocks
 from contextlib import asynccontextmanager
 from urllib.parse import unquote
 
@@ -126,6 +128,16 @@ async def test_values_stay_one_segment_of_the_key(cluster, s3):
     await run_once(cluster.bootstrap, definition)
     folders = {tuple(map(unquote, key.split("/")[:-1])) for key in s3.objects(definition["name"])}
     assert folders == {("p", topic, f"n={value}") for value in values}
+
+
+async def test_the_settings_in_the_guide_work(cluster, s3, monkeypatch):
+    for name, value in {"S3_ENDPOINT": s3.endpoint, "S3_KEY": s3.access_key, "S3_SECRET": s3.secret_key}.items():
+        monkeypatch.setenv(name, value)
+    s3.create_bucket("lake")
+    await cluster.create_topic("orders", partitions=1)
+    await fill(cluster, [1], "orders")
+    await run_once(cluster.bootstrap, definition := tomllib.loads(blocks("docs/connect-objects.md")[0].text))
+    assert written(s3, definition) == [1]
 
 
 async def test_check_finds_a_wrong_password_and_a_missing_bucket(cluster, s3):

@@ -12,6 +12,7 @@ from streamkeep.connect import Unavailable
 from streamkeep.testing import Cluster
 
 SERVERS = Path(__file__).parents[3] / ".servers"
+pytestmark = pytest.mark.timeout(600)  # the first run installs them
 UV = Path(sys.executable).with_name("uv")
 
 

@@ -155,3 +155,10 @@ async def test_a_run_that_could_read_nothing_says_why(inbox, path, cause):
     inbox.write("a.txt", "1\n")
     with pytest.raises(Refused, match=cause):
         await inbox.read(once=True, path=str(inbox.folder / path))
+
+
+async def test_a_file_that_returns_to_an_earlier_content_is_read_again(known):
+    known.write("a.jsonl", "3\n")
+    assert await known.read() == [3]
+    known.write("a.jsonl", "1\n2\n")
+    assert await known.read() == [1, 2]

@@ -20,7 +20,7 @@ _NUMBERS = {
     )
     for mark, group in (".,", ",.")
 }
-_IDENTIFIER = re.compile(r"0\d+|\+\d{7,}|-?\d{16,}|\d+(\.\d+){3}|\d\d+[eE]\d+")
+_IDENTIFIER = re.compile(r"-?0\d[\d.,]*|\+\d{7,}|-?\d{16,}|\d+(\.\d+){3}|\d\d+[eE]\d+")
 _PLAIN_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,14}")
 _ISO = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d?:\d\d[\w :.+-]{0,32})?")
 _TIME = r"(?:,? (?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d))?(?:\s?(?P<half>[ap])m)?)?"

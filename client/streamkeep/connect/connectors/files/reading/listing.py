@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 _FORMATS = {".csv": "csv", ".tsv": "csv", ".jsonl": "jsonl", ".ndjson": "jsonl", ".parquet": "parquet"}
 _ROTATED = re.compile(r"(.+\.[a-z]+)[.-]\d[\d_-]*", re.IGNORECASE)
-_HIDDEN = (".", "~$", "_temporary", "_SUCCESS", "__MACOSX")
+_HIDDEN = (".", "~$", "_temporary", "_SUCCESS", "__MACOSX", "lost+found")
 _UNFINISHED = (".tmp", ".part", ".partial", ".filepart", ".crdownload", "~")
 
 

@@ -40,6 +40,8 @@ def match_files(files: list[File], entries: Mapping[str, Progress]) -> dict[File
 
 
 def _continues(file: File, progress: Progress) -> bool:
+    if progress.replaced and file.name == progress.name:
+        return False
     if (file.name, file.signature) == (progress.name, progress.signature):
         return True
     now, then = file.signature, progress.signature

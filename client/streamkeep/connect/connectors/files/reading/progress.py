@@ -34,6 +34,8 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """Lines read, or rows of a Parquet file."""
     done: bool = False
     """Whether the file with this signature has been read to its end."""
+    replaced: bool = False
+    """Whether another file has been read under this name since. The entry is kept for a rotated copy."""
     table: Table | None = None
 
     def after(self, data: bytes, lines: int) -> Progress:

@@ -60,6 +60,7 @@ class Scanner:
                 yield from self._visit(file, keys, settled=settled)
         missing = self._entries.keys() - keys.values()
         self._missing_since = {key: self._missing_since.get(key, now_s) for key in missing}
+        yield from self._mark_replaced(missing)
 
     def forget(self, missing_before_s: float, pattern: str) -> Iterator[Step]:
         """Drop the entries of files that have been gone since before the given time. Files outside the
@@ -82,6 +83,13 @@ class Scanner:
                     )
                 yield Step(progress.name, [], {key: None})
 
+    def _mark_replaced(self, missing: set[str]) -> Iterator[Step]:
+        taken = {progress.name for key, progress in self._entries.items() if key not in missing}
+        for key in missing:
+            if (progress := self._entries[key]).name in taken and not progress.replaced:
+                self._entries[key] = replace(progress, replaced=True)
+                yield Step(progress.name, [], {key: self._entries[key]})
+
     def _visit(self, file: File, keys: dict[File, str], *, settled: bool) -> Iterator[Step]:
         known = self._entries.get(keys.get(file, ""))
         if known and known.done and (known.name, known.signature) == (file.name, file.signature):
@@ -91,7 +99,7 @@ class Scanner:
             self._last_key += 1
             keys[file], known = str(self._last_key), Progress(file.name, file.signature)
         try:
-            start = replace(known, name=file.name, signature=file.signature, done=False)
+            start = replace(known, name=file.name, signature=file.signature, done=False, replaced=False)
             yield from self._read(file, keys[file], start, settled=settled)
         except UnreadableError as error:
             if settled and signature_of(file.path) == file.signature:
