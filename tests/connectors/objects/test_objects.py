@@ -4,17 +4,17 @@ import io
 import itertools
 import json
 import tomllib
-from tests.integration.documents import blocks
 from contextlib import asynccontextmanager
 from urllib.parse import unquote
 
 import pyarrow.parquet as pq
 import pytest
-from streamkeep.connect.testing import check, kill_at_every_await, run_once, running
 
 from streamkeep import Producer
 from streamkeep.connect import Refused, Unavailable
+from streamkeep.connect.testing import check, kill_at_every_await, run_once, running
 from tests.connectors.objects.gateway import gateway_to
+from tests.integration.documents import blocks
 from tests.waiting import until
 
 _numbers = itertools.count()
@@ -131,7 +131,11 @@ async def test_values_stay_one_segment_of_the_key(cluster, s3):
 
 
 async def test_the_settings_in_the_guide_work(cluster, s3, monkeypatch):
-    for name, value in {"S3_ENDPOINT": s3.endpoint, "S3_KEY": s3.access_key, "S3_SECRET": s3.secret_key}.items():
+    for name, value in {
+        "S3_ENDPOINT": s3.endpoint,
+        "S3_KEY": s3.access_key,
+        "S3_SECRET": s3.secret_key,
+    }.items():
         monkeypatch.setenv(name, value)
     s3.create_bucket("lake")
     await cluster.create_topic("orders", partitions=1)

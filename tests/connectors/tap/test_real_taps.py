@@ -6,9 +6,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from streamkeep.connect.testing import check, run_once
 
 from streamkeep.connect import Unavailable
+from streamkeep.connect.testing import check, run_once
 from streamkeep.testing import Cluster
 
 SERVERS = Path(__file__).parents[3] / ".servers"

@@ -5,11 +5,11 @@ import json
 from contextlib import asynccontextmanager
 
 import pytest
-from streamkeep.connect.testing import kill_at_every_await, run_once, running
 
 from streamkeep import Admin, Producer
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.files.reading import text_reader
+from streamkeep.connect.testing import kill_at_every_await, run_once, running
 from streamkeep.testing import Cluster
 from tests.integration.documents import Typist
 from tests.waiting import until

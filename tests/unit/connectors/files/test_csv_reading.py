@@ -140,6 +140,13 @@ async def test_null_values_apply_to_every_column(inbox):
     assert await inbox.read(null_values=("NA",)) == [{"a": 1, "b": None}, {"a": None, "b": None}]
 
 
+@pytest.mark.parametrize("key", ["a,b", ("a", "b")])
+async def test_a_key_of_several_fields_is_an_object(inbox, key):
+    inbox.write("a.csv", "a,b,c\n1,x,y\n")
+    await inbox.read(key=key)
+    assert inbox.records[0].key == b'{"a":1,"b":"x"}'
+
+
 async def test_records_have_key_time_file_and_line(inbox):
     inbox.write("2024/a.csv", PLAIN)
     await inbox.read(key="name", timestamp="day")
@@ -163,6 +170,7 @@ async def test_a_misspelt_column_is_named(inbox, settings):
         ("header_line", 0),
         ("date_format", "DD/MM/YYYY"),
         ("path", ""),
+        ("topic", "a b"),
     ],
 )
 def test_a_bad_setting_is_named(inbox, name, value):

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from streamkeep.connect import Batch, Record, Refused, Source, TopicSpec
+from streamkeep.connect import Batch, Record, Refused, Source, TopicSpec, Unavailable
 from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
 from streamkeep.connect.connectors.files.reading.listing import File, list_files
@@ -19,7 +19,9 @@ from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row
 from streamkeep.connect.connectors.files.reading.scanner import Scanner, Step
 from streamkeep.connect.connectors.files.values import EPOCH, MILLISECOND, as_time, decode_object, key_of
+from streamkeep_common.errors import InvalidTopicNameError
 from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_common.topics import check_topic_name
 
 log = logging.getLogger(__name__)
 
@@ -45,7 +47,7 @@ class FilesSource(CsvOptions, Source[Offset]):
     encoding: str = "utf-8"
     """The encoding of text files without a byte order mark."""
     key: str | tuple[str, ...] = ()
-    """The field or fields that make the record's key."""
+    """The field that is the record's key. Several, in a list or with commas, make a JSON object."""
     timestamp: str | None = None
     """The field with the record's time: ISO 8601 or epoch milliseconds. Default: the time of reading."""
     settle_seconds: float | None = None
@@ -58,6 +60,9 @@ class FilesSource(CsvOptions, Source[Offset]):
         super().__post_init__()
         try:
             "\n".encode(self.encoding)
+            check_topic_name(self.topic)
+        except InvalidTopicNameError as error:
+            raise ValueError(f"topic: {error}") from None
         except LookupError:
             raise ValueError(f"encoding: {self.encoding!r} is not a known text encoding") from None
         if not self.path:
@@ -65,7 +70,7 @@ class FilesSource(CsvOptions, Source[Offset]):
         if self.settle_seconds is not None and not self.settle_seconds >= 0:
             raise ValueError("settle_seconds: must not be negative")
         self._root = Path(self.path).expanduser()
-        self._key_fields = (self.key,) if isinstance(self.key, str) else self.key
+        self._key_fields = tuple(self.key.split(",")) if isinstance(self.key, str) else self.key
         self._scanner: Scanner | None = None
         self._skipped: list[str] = []
 
@@ -106,8 +111,9 @@ class FilesSource(CsvOptions, Source[Offset]):
         )
 
     def _require_path(self) -> None:
+        self.context.policy.checked_file(str(self._root))
         if not self._root.exists():
-            error = FileNotFoundError if not self.context.once else Refused
+            error = Refused if self.context.once else Unavailable
             raise error(f"path: {self._root.absolute()} does not exist (wildcards belong in pattern)")
 
     def _list(self) -> list[File]:
@@ -120,6 +126,8 @@ class FilesSource(CsvOptions, Source[Offset]):
                 raise Refused(message)
             log.warning("skipping files: %s", message)
         self._skipped = skipped
+        for link in (file.path for file in files if file.path.is_symlink()):
+            self.context.policy.checked_file(str(link))
         if any(file.format == "parquet" for file in files):
             require_parquet()
         return files

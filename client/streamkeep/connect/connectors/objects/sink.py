@@ -10,6 +10,8 @@ from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.partitioned_sink import Destination, PartitionedSink
 from streamkeep.connect.connectors.objects.bucket import Bucket
 
+_FILE_OPTIONS = ("_file", "_path", "service_account", "application_credentials")
+
 
 @dataclass(kw_only=True)
 class ObjectsSink(PartitionedSink):
@@ -24,6 +26,13 @@ class ObjectsSink(PartitionedSink):
     the machine's own identity."""
 
     identity_settings = ("url", "options", "format")
+
+    async def open(self) -> None:
+        """Some options make the library read a file, which the worker has to allow."""
+        for name, value in (*self.options.items(), *self.credentials.items()):
+            if name.lower().endswith(_FILE_OPTIONS):
+                self.context.policy.checked_file(str(value))
+        await super().open()
 
     def destination(self) -> Destination:
         """The bucket or the folder."""

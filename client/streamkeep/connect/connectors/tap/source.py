@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Literal
 
 from streamkeep.connect import Batch, Refused, Source
@@ -79,20 +80,24 @@ class TapSource(Source[Offset]):
             and not self.context.once
         ):
             return
-        self._program.remove_leftovers()
+        self._program().remove_leftovers()
         files = await self._prepare(state)
         checkpoints = Checkpoints(
             self._protocol, self.topic_prefix or self.context.name, state, self.buffer_bytes
         )
-        async with aclosing(self._program.lines(self._protocol.read_arguments, files)) as lines:
+        async with aclosing(self._program().lines(self._protocol.read_arguments, files)) as lines:
             async for line in lines:
                 if batch := checkpoints.add(line):
                     yield batch
         yield checkpoints.flush(finished_ms=clock.now_ms())
 
-    @property
     def _program(self) -> Program:
         command = (self.command,) if isinstance(self.command, str) else self.command
+        # Arguments, `..` and variables such as PYTHONPATH all decide which code runs.
+        program = os.path.abspath(shutil.which(command[0]) or command[0])  # noqa: PTH100 - keeps links
+        self.context.policy.check_code(" ".join([program, *command[1:]]))
+        for name in self.environment:
+            self.context.policy.check_env(name)
         return Program(
             command, self.environment, self.idle_timeout_seconds, self.context.id, self._protocol.failure
         )
@@ -114,14 +119,15 @@ class TapSource(Source[Offset]):
 
     async def _catalog(self) -> Any:
         if self.catalog:
-            return decode_object(text_of(await asyncio.to_thread(Path(self.catalog).read_bytes)).encode())
+            path = self.context.policy.checked_file(self.catalog)
+            return decode_object(text_of(await asyncio.to_thread(path.read_bytes)).encode())
         if self.discover:
             return self._protocol.select(await self._output(self._protocol.discover_arguments), self.streams)
         return None
 
     async def _output(self, arguments: Sequence[str]) -> bytes:
         output = bytearray()
-        async with aclosing(self._program.lines(arguments, {"config": encode(self.settings)})) as lines:
+        async with aclosing(self._program().lines(arguments, {"config": encode(self.settings)})) as lines:
             async for line in lines:
                 output += line
                 if len(output) > MAX_LINE_BYTES:

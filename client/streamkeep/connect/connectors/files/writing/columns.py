@@ -15,7 +15,7 @@ from streamkeep.connect.connectors.files.values import as_text, as_time, encode
 CONVERSION_ERRORS = (ValueError, TypeError, ArithmeticError)
 
 _DECIMAL = re.compile(r"decimal\((\d{1,2}), ?(\d{1,2})\)")
-_KINDS = {str: "text", bool: "boolean", dict: "json", list: "json", type(None): "null"}
+_KINDS = {str: "text", bool: "boolean", dict: "text", list: "text", type(None): "null"}
 _LONG = "long"
 """An integer that a double cannot hold exactly."""
 
@@ -30,7 +30,8 @@ def kind_of(value: Any) -> str:
 
 
 def common_type(kinds: set[str]) -> str:
-    """The type that holds all these kinds of values. Text holds anything."""
+    """The type that holds all these kinds of values. Text holds anything, and unlike the JSON type it can
+    be merged with whatever type the column has in other files."""
     kinds = kinds - {"null"}
     if not kinds:
         return "null"
@@ -38,8 +39,6 @@ def common_type(kinds: set[str]) -> str:
         return "integer"
     if kinds <= {"integer", "double"}:
         return "double"
-    if "json" in kinds:
-        return "json"
     return "boolean" if kinds == {"boolean"} else "text"
 
 

@@ -19,21 +19,21 @@ class Folder:
             raise ValueError(
                 "this is not a folder; a bucket is written as s3://bucket, with the objects sink"
             )
-        self._root = Path(path).expanduser().absolute()
+        self.root = Path(path).expanduser().absolute()
 
     async def check(self) -> None:
         """Refuse a folder that can be neither written nor created."""
-        nearest = next(path for path in (self._root, *self._root.parents) if path.exists())
+        nearest = next(path for path in (self.root, *self.root.parents) if path.exists())
         if not (nearest.is_dir() and os.access(nearest, os.W_OK | os.X_OK)):
             raise Refused(f"{nearest} is not a folder that this user may write to")
 
     async def create(self, name: str, data: bytes) -> None:
         """Write a file durably, unless it exists."""
-        await asyncio.to_thread(self._create, self._root / name, data)
+        await asyncio.to_thread(self._create, self.root / name, data)
 
     def _create(self, path: Path, data: bytes) -> None:
-        staging = self._root / ".staging"
-        existing = next(folder for folder in (self._root, *self._root.parents) if folder.exists())
+        staging = self.root / ".staging"
+        existing = next(folder for folder in (self.root, *self.root.parents) if folder.exists())
         staging.mkdir(parents=True, exist_ok=True)
         path.parent.mkdir(parents=True, exist_ok=True)
         try:

@@ -11,6 +11,7 @@ from typing import Literal, Protocol
 
 from streamkeep.connect import Batching, PlannedSink, Range, Record
 from streamkeep.connect.connectors.files.extras import require_parquet
+from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
 from streamkeep.connect.connectors.files.writing.paths import path_of
 from streamkeep.connect.connectors.files.writing.text_formats import csv_file, jsonl_file
@@ -73,7 +74,9 @@ class PartitionedSink(PlannedSink[Contents]):
         """Where the files go. Raises ValueError for bad settings, and connects to nothing."""
 
     async def open(self) -> None:
-        """Find a missing library now, before a plan is made that needs it."""
+        """Refuse a forbidden folder or a missing library before a plan depends on it."""
+        if isinstance(self._destination, Folder):
+            self.context.policy.checked_file(str(self._destination.root))
         if self.format == "parquet":
             require_parquet()
 
