@@ -87,7 +87,7 @@ def status(invocation: Invocation, name: str, watch_s: float | None, *, trace: b
 def offsets(invocation: Invocation, name: str) -> None:
     async def gather(log: ControlLog) -> dict[str, object]:
         entry = find(log, name)
-        if entry.definition.topics or entry.definition.topic_pattern:
+        if entry.definition.reads_topics:
             return await _sink_offsets(log, entry)
         stored = await OffsetStore(log.client, entry.id).read(wait=False)
         return {"/".join(filter(None, key)): stored[key] for key in sorted(stored)}

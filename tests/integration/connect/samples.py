@@ -61,14 +61,16 @@ class Guarded(Counter):
         self.slot.unlink(missing_ok=True)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Blocker(Counter):
     """Starts a process, and then blocks its event loop."""
+
+    pids: Path
 
     async def open(self):
         print("this is no reply")
         helper = await asyncio.create_subprocess_exec("sleep", "120")
-        self.context.details["helper"] = helper.pid
+        self.pids.write_text(f"{os.getpid()} {helper.pid}")
         os.read(os.pipe()[0], 1)
 
 

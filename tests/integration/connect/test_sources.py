@@ -8,6 +8,7 @@ import pytest
 from streamkeep import Admin
 from streamkeep.connect import Batch, Record, Refused, Source, TopicSpec, Unavailable
 from streamkeep.connect.testing import delete, kill_at_every_await, run_once, running
+from streamkeep.testing import Cluster
 from tests.integration.connect import samples
 from tests.integration.connect.samples import Counter, Guarded
 from tests.waiting import until
@@ -135,6 +136,7 @@ async def test_a_record_that_a_transform_fails_on_stops_the_task_or_is_put_aside
         await run_once(cluster.bootstrap, definition)
     await run_once(cluster.bootstrap, definition | {"dead_letters": "zero"})
     assert (await numbers("inverted"), await numbers("zero")) == ([6, 3], [0])
+    assert ("error.offset", b"1") in (await cluster.records("zero"))[0].headers
 
 
 async def test_a_routed_topic_is_created_as_the_source_and_the_file_ask(cluster, define):
@@ -177,6 +179,13 @@ async def test_a_secret_is_never_shown_and_is_read_again_for_a_retry(cluster, de
         await run.wait_for("running")
     assert status.error == "PermissionError: wrong password '[hidden]'"
     assert "hunter2" not in repr(status) + caplog.text and "with [hidden]" in caplog.text
+
+
+async def test_an_offsets_topic_that_retention_would_empty_is_refused(define):
+    async with Cluster() as cluster:
+        await cluster.create_topic("__connect_offsets", partitions=12)
+        with pytest.raises(Refused, match="cleanup_policy=compact"):
+            await run_once(cluster.bootstrap, define(Counter, {"topic": "t", "count": 1}))
 
 
 async def test_parts_come_and_go(cluster, define):

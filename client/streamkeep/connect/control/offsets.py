@@ -70,11 +70,14 @@ class OffsetStore:
         async with Producer(self._client) as producer:
             await (await self.send(producer, offsets))
 
-    async def delete(self) -> None:
+    async def fence(self) -> None:
+        """End the transactions of readers that have crashed or hang."""
         known = await self.read(wait=False)
-        for part in sorted({key[0] for key in known}):
+        for part in sorted({"", *(key[0] for key in known)}):
             async with Producer(self._client, transactional_id=self.transactional_id(part)):
-                pass  # Starting it fences a reader that is still alive, and ends its transaction.
+                pass  # Starting it is enough.
+
+    async def delete(self) -> None:
         await self.write(dict.fromkeys(await self.read()))
 
 

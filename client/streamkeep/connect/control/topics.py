@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
+from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import TopicSpec
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import TopicExistsError, UnknownGroupError, UnknownTopicError, raise_if_error
@@ -25,8 +26,15 @@ _COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "1MiB"}
 
 
 async def ensure_connect_topics(client: Client) -> None:
-    await ensure_topic(client, OFFSETS_TOPIC, TopicSpec(OFFSETS_PARTITIONS, _COMPACTED))
-    await ensure_topic(client, CONTROL_TOPIC, TopicSpec(1, _COMPACTED))
+    """An operator may have created them, with settings under which offsets would expire."""
+    for name, partitions in ((OFFSETS_TOPIC, OFFSETS_PARTITIONS), (CONTROL_TOPIC, 1)):
+        await ensure_topic(client, name, TopicSpec(partitions, _COMPACTED))
+        (topic,) = await Admin(client).describe_topics([name])
+        policy = (await Admin(client).describe_topic_settings(name))["cleanup_policy"].value
+        if (len(topic.partitions), policy) != (partitions, "compact"):
+            raise Refused(
+                f"the topic {name} needs cleanup_policy=compact and a partition count of {partitions}"
+            )
 
 
 async def topic_exists(client: Client, name: str) -> bool:

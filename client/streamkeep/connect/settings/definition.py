@@ -14,6 +14,7 @@ from msgspec import Meta
 
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.settings.schema import build
+from streamkeep.connect.settings.secrets import has_reference
 from streamkeep_common.errors import InvalidTopicNameError
 from streamkeep_common.limits import KIB, MAX_PARTITIONS_PER_TOPIC, MAX_REPLICATION_FACTOR, MAX_TOPIC_PATTERN
 from streamkeep_common.topics import check_topic_name, is_internal
@@ -69,6 +70,8 @@ class Definition:
     def __post_init__(self) -> None:
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}", self.name):
             raise ValueError("'name' is a letter or digit, then up to 99 letters, digits, '.', '_' or '-'")
+        if has_reference([self.transform, self.topic_pattern, self.new_topics.settings]):
+            raise ValueError("${env:...} and ${file:...} are resolved only in [config]")
         if self.dead_letters and (self.dead_letters in self.topics or is_internal(self.dead_letters)):
             raise ValueError("'dead_letters' can be neither one of 'topics' nor an internal topic")
         try:
@@ -79,6 +82,10 @@ class Definition:
             raise ValueError(f"setting 'topic_pattern': {error}") from None
         except InvalidTopicNameError as error:
             raise ValueError(error.message) from None
+
+    @property
+    def reads_topics(self) -> bool:
+        return bool(self.topics or self.topic_pattern)
 
     @property
     def group(self) -> str:

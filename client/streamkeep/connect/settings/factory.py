@@ -90,7 +90,7 @@ class Factory:
                 self.settings[name].convert(value)
 
     def _check_topics(self) -> None:
-        has_topics = bool(self.definition.topics or self.definition.topic_pattern)
+        has_topics = self.definition.reads_topics
         if self.is_sink and not has_topics:
             raise Refused("a sink needs 'topics' or 'topic_pattern' at the top of the file")
         if has_topics and not self.is_sink:

@@ -109,7 +109,10 @@ class Progress:
 
     def _shown(self, value: object) -> Any:
         """A bounded JSON copy without secrets."""
-        text = json.dumps(value, default=str, skipkeys=True)
+        try:
+            text = json.dumps(value, default=str, skipkeys=True)
+        except (ValueError, RuntimeError) as error:  # It contains itself, or was changed meanwhile.
+            return {"omitted": type(error).__name__}
         if len(text) > MAX_TEXT:
             return {"omitted_bytes": len(text)}
         return self._redacted(json.loads(text, parse_constant=str))

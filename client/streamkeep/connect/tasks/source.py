@@ -19,11 +19,13 @@ from streamkeep.connect.settings.transforms import Route, apply_transforms
 from streamkeep.connect.tasks.dead_letters import Bad, DeadLetters, transform_all
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.read_ahead import ReadAhead
-from streamkeep.connect.tasks.runtime import STOP_S, Runtime, stop_tasks
+from streamkeep.connect.tasks.runtime import Runtime, stop_tasks
 from streamkeep.connect.tasks.source_output import SourceOutput
 from streamkeep.producer.producer import Producer
 from streamkeep.producer.transaction import Transaction
-from streamkeep_common.errors import ProducerFencedError
+from streamkeep_common.errors import ProducerFencedError, TransactionAbortedError
+
+_FENCED_WAIT_S = 2.0
 
 
 async def read_part(
@@ -44,9 +46,9 @@ async def read_part(
             await PartReader(runtime, factory, source, part=part, producer=producer, progress=progress).run(
                 turn
             )
-    except ProducerFencedError as error:
+    except (ProducerFencedError, TransactionAbortedError) as error:
         # A quick retry would fence the successor before this worker has learned that the task has moved.
-        raise Unavailable(error.message, retry_after_s=STOP_S) from error
+        raise Unavailable(error.message, retry_after_s=_FENCED_WAIT_S) from error
 
 
 class PartReader:
@@ -112,10 +114,14 @@ class PartReader:
     async def _write(self, batches: Sequence[Batch[Any]]) -> None:
         transaction = self._transaction = self._transaction or await self._producer.begin_transaction()
         bad = await self._send([record for batch in batches for record in batch.records])
-        await self._reject(bad, batches[-1])
         for batch in batches:
-            if batch.rejected:
-                await self._reject([Bad(record, Rejected(why)) for record, why in batch.rejected], batch)
+            if bad or batch.rejected:
+                own = set(map(id, batch.records))
+                unsent = [each for each in bad if id(each.record) in own or batch is batches[-1]]
+                bad = [each for each in bad if id(each.record) not in own]
+                await self._reject(
+                    unsent + [Bad(record, Rejected(why)) for record, why in batch.rejected], batch
+                )
             if self._source.incremental_offsets:
                 self._offsets |= {(self._part, name): each for name, each in (batch.offset or {}).items()}
             else:

@@ -106,9 +106,11 @@ class Task:
 
 
 async def delete_offsets(runtime: Runtime) -> None:
-    await runtime.offsets.delete()
-    if runtime.definition.topics or runtime.definition.topic_pattern:
+    if runtime.definition.reads_topics:
         for error in (await Admin(runtime.client).delete_groups([runtime.definition.group])).failed.values():
             # A hung task may keep the group alive. Its offsets carry the old id, and are ignored.
             if not isinstance(error, UnknownGroupError | GroupNotEmptyError):
                 raise error
+    else:
+        await runtime.offsets.fence()
+    await runtime.offsets.delete()

@@ -24,6 +24,8 @@ from streamkeep.connect.tasks.task import Task
 from streamkeep.connect.workers.process import PING, STOP, Launch, Reply
 from streamkeep_common.seams.tasks import start_task
 
+_logger = logging.getLogger(__name__)
+
 LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
 _ORPHAN_STOP_S = 1.0
 
@@ -33,6 +35,7 @@ class Child:
         self._commands = commands
         self._replies = replies
         self._launch = launch
+        self.is_orphaned = False
 
     async def run(self) -> None:
         loop, stopping = asyncio.get_running_loop(), asyncio.Event()
@@ -58,8 +61,11 @@ class Child:
                 self._replies.flush()
                 is_ready = select.select([self._commands], [], [], self._launch.lease_s)[0]
                 command = self._commands.readline() if is_ready else b""
+        self.is_orphaned = command != STOP
+        if self.is_orphaned:
+            _logger.warning("%s: stopping, as its worker is gone or silent", self._launch.job.definition.name)
         stop()
-        time.sleep(STOP_S if command == STOP else _ORPHAN_STOP_S)
+        time.sleep(_ORPHAN_STOP_S if self.is_orphaned else STOP_S)
         _kill_own_group()
 
 
@@ -78,8 +84,11 @@ def main() -> None:
         launch = msgspec.json.decode(line, type=Launch)
         sys.path[:], sys.stdout = launch.import_path, sys.stderr
         logging.basicConfig(level=launch.log_level, format=LOG_FORMAT)
-        asyncio.run(Child(commands, replies, launch).run())
-        _kill_own_group()
+        child = Child(commands, replies, launch)
+        asyncio.run(child.run())
+        if child.is_orphaned:
+            _kill_own_group()
+        os._exit(0)  # A thread of the connector must not keep it alive. The worker ends the rest.
 
 
 if __name__ == "__main__":

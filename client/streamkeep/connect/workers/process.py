@@ -58,7 +58,10 @@ class TaskProcess:
         await self._runtime.retry(self._progress, self._attempt)
 
     def statuses(self) -> list[Status]:
-        return self._statuses or [self._progress.status()]
+        """A crash stays visible while the next child starts."""
+        own = self._progress.status()
+        is_starting = all(each.state == "starting" for each in self._statuses)
+        return [own] if not self._statuses or (is_starting and own.state == "retrying") else self._statuses
 
     async def _attempt(self) -> None:
         # Its own process group keeps the terminal's Ctrl-C away, and includes whatever the connector starts.
@@ -66,25 +69,24 @@ class TaskProcess:
         child = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, process_group=0, limit=8 * MIB
         )
-        self.pid = child.pid
+        self.pid, fate = child.pid, ""
         try:
             if await self._watch(child):
                 return
         except TimeoutError:
-            self._statuses = []
             _kill_group(child)
-            raise Unavailable(f"process {child.pid} did not answer, and was killed") from None
+            fate = "did not answer, and was killed"
         finally:
             await _end(child)
             self.pid = None
         self._statuses = []
-        raise Unavailable(f"process {child.pid} ended with status {child.returncode}")
+        fate = fate or f"ended with status {child.returncode}"
+        raise Unavailable(f"process {child.pid} {fate}")
 
     async def _watch(self, child: Process) -> bool:
         """True when the task is done, and False if the child has died."""
         assert child.stdin is not None and child.stdout is not None
         message, patience_s = msgspec.json.encode(self._launch) + b"\n", _START_S
-        self._progress.opened()
         while not child.stdin.is_closing():
             child.stdin.write(message)
             async with asyncio.timeout(patience_s):
@@ -93,6 +95,8 @@ class TaskProcess:
                 break
             reply = msgspec.json.decode(line, type=Reply)
             self._statuses = reply.statuses
+            if message != PING:
+                self._progress.opened()
             if reply.is_done:
                 return True
             if any(each.records for each in reply.statuses):
