@@ -11,7 +11,7 @@ CODE   := common client coordinator broker cli tests scripts examples
 .PHONY: bench-groups groups
 .PHONY: connectors connect-playground bench-postgres
 
-.PHONY: bench-streams streams-flights streams-soak
+.PHONY: bench-connect bench-streams streams-flights streams-soak
 
 setup: $(STAMP)
 
@@ -47,6 +47,7 @@ docs: setup
 	$(BIN)/python scripts/streamctl_doc.py
 	$(BIN)/python scripts/sdk_doc.py
 	$(BIN)/python scripts/streams_doc.py
+	$(BIN)/python scripts/connect_doc.py
 	$(BIN)/python scripts/state_diagram.py
 	$(BIN)/python scripts/prometheus_rule.py
 
@@ -71,6 +72,10 @@ bench: setup
 # Consumer groups: rebalances beside a real Kafka's (PEER=none: without), failover, commits, size, reading speed.
 bench-groups: setup
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)
+
+# Connect's workers: the memory of idle connectors, and the pause when a worker is killed or stopped.
+bench-connect: setup
+	$(BIN)/python -m tests.bench.connect
 
 # Three `consume -g` processes, one killed and one stopped for 15 s: what was printed, and what of it twice.
 groups: setup

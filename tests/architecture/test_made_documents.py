@@ -11,7 +11,16 @@ from tests.architecture.source import ROOT
 
 
 @pytest.mark.parametrize(
-    "script", ["prometheus_rule", "sdk_doc", "settings_doc", "state_diagram", "streamctl_doc", "streams_doc"]
+    "script",
+    [
+        "connect_doc",
+        "prometheus_rule",
+        "sdk_doc",
+        "settings_doc",
+        "state_diagram",
+        "streamctl_doc",
+        "streams_doc",
+    ],
 )
 def test_a_document_that_is_made_from_code_is_what_the_code_says(script: str) -> None:
     command = [sys.executable, str(ROOT / "scripts" / f"{script}.py"), "--check"]

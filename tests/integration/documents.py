@@ -65,7 +65,7 @@ class Typist:
                 outputs = [(line, self.shell(line)) for line in block.commands()]
                 said |= dict(outputs)
                 printed = "".join(output for _, output in outputs)
-            elif block.kind == "python":
+            elif block.kind in ("python", "toml"):
                 self.write(block)
             elif block.kind == "text":
                 assert printed == block.text, f"{document} says:\n{block.text}\nit printed:\n{printed}"

@@ -37,6 +37,11 @@ def test_the_guide_to_streams_does_what_it_says(typist: Typist) -> None:
 
 
 @pytest.mark.process
+def test_the_guide_to_connect_does_what_it_says(typist: Typist) -> None:
+    assert "****" in typist.follow("docs/connect.md")["cat out/orders/*.jsonl"]
+
+
+@pytest.mark.process
 def test_the_ten_programs_run_one_after_the_other(typist: Typist) -> None:
     typist.shell(".venv/bin/streamctl dev --detach")
     imports, *programs = [block for block in blocks(PYTHON_CLIENTS) if block.kind == "python"]

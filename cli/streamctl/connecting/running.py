@@ -7,6 +7,7 @@ import logging
 from streamctl import interrupts
 from streamctl.cluster import ask
 from streamctl.connecting.control import with_control
+from streamctl.contexts.security import security_of
 from streamctl.contexts.target import find_target
 from streamctl.failures import CommandError
 from streamctl.invocation import Invocation
@@ -66,7 +67,7 @@ def _prepare(invocation: Invocation) -> Connection:
     logging.basicConfig(level=logging.WARNING, format=LOG_FORMAT)
     if not invocation.debug:
         logging.getLogger("streamkeep.connect").setLevel(logging.INFO)
-    return Connection(find_target(invocation).bootstrap)
+    return Connection(find_target(invocation).bootstrap, security_of(invocation).options())
 
 
 def _summarize(invocation: Invocation, name: str, statuses: list[Status]) -> None:

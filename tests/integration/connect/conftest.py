@@ -11,7 +11,7 @@ _numbers = itertools.count()
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(broker_settings={"group_grace_ms": "0"}) as started:
+    with Cluster(broker_settings={"group_grace_ms": "0", "compaction_check_ms": "100"}) as started:
         yield started.aio
 
 

@@ -1,5 +1,6 @@
 import asyncio
 import itertools
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 
 import pytest
@@ -177,3 +178,39 @@ async def test_an_orderly_stop_commits_the_write_under_way_and_delete_forgets_it
     await delete(cluster.bootstrap, definition)
     await run_once(cluster.bootstrap, definition)
     assert Appender.written(tmp_path) == [1, 1]
+
+
+async def test_a_plan_keeps_its_name_when_compaction_has_removed_its_first_and_last_record(
+    cluster, define, fill, tmp_path
+):
+    topic = await cluster.topic(settings={"cleanup_policy": "compact", "max_compaction_lag_ms": "1"})
+    await fill([0, 1, 2], topic, keys=[b"a", b"b", b"c"])
+    definition = define(Archiver, {"folder": tmp_path}, topics=[topic])
+    with pytest.raises(ConnectionResetError):
+        await run_once(cluster.bootstrap, with_config(definition, breaks=True))
+    await fill([3, 4], topic, keys=[b"a", b"c"])
+    while len(await cluster.records(topic)) > 3:
+        await asyncio.sleep(0.05)
+    await run_once(cluster.bootstrap, definition)
+    assert Archiver.written(tmp_path) == [0, 1, 2, 3, 4]
+
+
+async def test_a_zombie_that_regains_its_partition_drops_what_it_had_read(cluster, define, fill, tmp_path):
+    class Zombie(Archiver):
+        async def encode(self, span, records):
+            if self.max_records == 2:
+                successor = run_once(cluster.bootstrap, with_config(definition, max_records=3))
+                with ThreadPoolExecutor() as pool:
+                    pool.submit(asyncio.run, successor).result()  # Blocks the zombie's event loop.
+                admin, group = Admin(self.context.client), f"connect.{self.context.name}"
+                while not any(
+                    each.assigned for each in (await admin.describe_groups([group]))[group].members
+                ):
+                    await asyncio.sleep(0.05)
+            return await super().encode(span, records)
+
+    config = {"folder": tmp_path, "max_records": 2}
+    definition = define(Zombie, config, topics=[await fill(range(3))], session_timeout_s=1)
+    with pytest.raises(Unavailable, match="has lost"):
+        await run_once(cluster.bootstrap, definition)
+    assert Archiver.written(tmp_path) == [0, 1, 2]

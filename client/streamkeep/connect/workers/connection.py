@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from streamkeep.client import Client
+from streamkeep.security import ClientSecurity
 
 
 @dataclass(frozen=True)
@@ -12,6 +13,9 @@ class Connection:
     """How to reach the cluster. A child process gets it as JSON through a pipe."""
 
     bootstrap: str
+    security: dict[str, str] = field(default_factory=dict, repr=False)
+    """As `ClientSecurity.options` gives them."""
 
     def client(self) -> Client:
-        return Client(self.bootstrap)
+        security = ClientSecurity.from_options(self.security)
+        return Client(self.bootstrap, tls=security.tls, credentials=security.credentials)

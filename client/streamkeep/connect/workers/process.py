@@ -21,6 +21,7 @@ from streamkeep.connect.errors import Unavailable
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.runtime import STOP_S, Job, Runtime
 from streamkeep.connect.workers.connection import Connection
+from streamkeep.security import ClientSecurity
 from streamkeep_common.limits import MIB
 
 PING, STOP = b"\n", b"stop\n"
@@ -64,10 +65,11 @@ class TaskProcess:
         return [own] if not self._statuses or (is_starting and own.state == "retrying") else self._statuses
 
     async def _attempt(self) -> None:
-        # Its own process group keeps the terminal's Ctrl-C away, and includes whatever the connector starts.
+        environment = ClientSecurity().environment(os.environ)  # Programs that it starts get no login.
         command = (sys.executable, "-P", "-m", f"{__package__}.child", self._runtime.definition.name)
+        # Its own process group keeps the terminal's Ctrl-C away, and includes whatever the connector starts.
         child = await asyncio.create_subprocess_exec(
-            *command, stdin=PIPE, stdout=PIPE, process_group=0, limit=8 * MIB
+            *command, env=environment, stdin=PIPE, stdout=PIPE, process_group=0, limit=8 * MIB
         )
         self.pid, fate = child.pid, ""
         try:
