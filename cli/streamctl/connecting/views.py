@@ -17,7 +17,7 @@ from streamctl.invocation import Invocation
 from streamctl.output import Table, emit
 from streamctl.units import seconds_text
 from streamctl.watch import look
-from streamkeep import Admin
+from streamkeep import Admin, TopicPartition
 from streamkeep.connect import Refused
 from streamkeep.connect.control.log import ControlLog, open_control
 from streamkeep.connect.control.offsets import OffsetStore
@@ -25,6 +25,7 @@ from streamkeep.connect.control.operations import live_workers, task_views
 from streamkeep.connect.control.state import Entry
 from streamkeep.connect.settings.describe import describe_settings, direction_of, summary_of
 from streamkeep.connect.settings.plugins import installed, load_connector
+from streamkeep.connect.tasks.checkpoints import Checkpoints
 from streamkeep.connect.tasks.sink_consumer import mark_of
 from streamkeep_common.errors import UnknownGroupError
 from streamkeep_common.seams.real.clock import RealClock
@@ -105,8 +106,9 @@ async def _sink_offsets(log: ControlLog, entry: Entry) -> dict[str, object]:
     try:
         committed = (await Admin(log.client).list_group_offsets([group])).values_or_raise()[group]
     except UnknownGroupError:
-        return {}
-    return {
+        committed = {}
+    copies = {} if committed else await Checkpoints(OffsetStore(log.client, entry.id)).read()
+    return {str(TopicPartition(at.topic, at.number)): each.offset for at, each in copies.items()} or {
         str(partition): each.offset
         for partition, each in sorted(committed.items())
         if (mark := mark_of(each)) is None or mark.id == entry.id

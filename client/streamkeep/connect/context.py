@@ -30,5 +30,7 @@ class Context:
     """Set by a source: how much is waiting, in any unit. A minute of lag without a commit is a stall."""
     policy: Policy = UNRESTRICTED
     """Call `check_code(program)` or `checked_file(path)` before using one that a setting names."""
+    routed: Callable[[str], str] = str
+    """The name that the `route` transforms give to a source's topic."""
     redact: Callable[[str], str] = str
     """Removes secrets from a text. Errors, statuses and the `logging` module need no call."""

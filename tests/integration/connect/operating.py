@@ -17,10 +17,11 @@ SAMPLES = "tests.integration.connect.samples"
 
 def wait_until(condition, within_s=60):
     """Returns what the condition gave."""
-    for _ in range(within_s * 10):
+    deadline_s = time.perf_counter() + within_s
+    while time.perf_counter() < deadline_s:
         if found := condition():
             return found
-        time.sleep(0.1)
+        time.sleep(0.2)
     raise TimeoutError
 
 

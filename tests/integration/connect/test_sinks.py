@@ -1,7 +1,7 @@
 import asyncio
 import itertools
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
@@ -214,3 +214,16 @@ async def test_a_zombie_that_regains_its_partition_drops_what_it_had_read(cluste
     with pytest.raises(Unavailable, match="has lost"):
         await run_once(cluster.bootstrap, definition)
     assert Archiver.written(tmp_path) == [0, 1, 2]
+
+
+@pytest.mark.parametrize(("kind", "crash"), [(Appender, {}), (Archiver, {}), (Archiver, {"breaks": True})])
+async def test_a_sink_outlives_its_groups_offsets(cluster, define, fill, tmp_path, *, kind, crash):
+    topic = await fill([1, 2])
+    definition = define(kind, {"folder": tmp_path}, topics=[topic])
+    with suppress(ConnectionResetError):
+        await run_once(cluster.bootstrap, with_config(definition, **crash))
+    async with Admin(cluster.bootstrap) as admin:
+        (await admin.delete_groups([f"connect.{definition['name']}"])).values_or_raise()
+    await fill([3], topic)
+    await run_once(cluster.bootstrap, definition)
+    assert kind.written(tmp_path) == [1, 2, 3]

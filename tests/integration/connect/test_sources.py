@@ -201,3 +201,12 @@ async def test_parts_come_and_go(cluster, define):
         await until(lambda: [(each.part, each.records) for each in run.statuses] == [("a", 1)])
         names[:] = ["b"]
         await until(lambda: [(each.part, each.records) for each in run.statuses] == [("b", 1)])
+
+
+async def test_old_records_get_a_topic_that_keeps_them_or_a_warning(cluster, define):
+    existing = await cluster.topic()
+    records = [Record(topic, b"", timestamp_ms=1_400_000_000_000) for topic in ("history", existing)]
+    (status,) = await run_once(cluster.bootstrap, define(scripted(Batch(records, 1))))
+    assert f"retention_ms of '{existing}'" in status.details["retention"]
+    async with Admin(cluster.bootstrap) as admin:
+        assert (await admin.describe_topic_settings("history"))["retention_ms"].value == "-1"

@@ -83,6 +83,7 @@ def test_data_is_copied_once_while_workers_and_tasks_are_stopped_and_killed(clus
     operator("stop", "in")
     written = [int(each.value) for each in cluster.records(topic)]
     wait_until(lambda: written[-1] in Archiver.written(tmp_path))
+    assert [each["part"] for each in operator.data("offsets", "out")] == [f"{topic}-0"]
     assert Archiver.written(tmp_path) == written == list(range(len(written)))
 
 

@@ -16,6 +16,7 @@ from streamkeep.client import Client
 from streamkeep.connect.control.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC, high_watermark
 from streamkeep.connect.errors import Refused
 from streamkeep.consumer.consumer import Consumer
+from streamkeep.offsets import Isolation
 from streamkeep.producer.delivery import Deliveries
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
@@ -43,11 +44,14 @@ class OffsetStore:
             return name
         return f"connect.{self._id}.#{hashlib.sha256(name.encode()).hexdigest()}"
 
-    async def read(self, *, wait: bool = True) -> dict[OffsetKey, Any]:
+    async def read(
+        self, *, wait: bool = True, isolation: Isolation = "read_committed"
+    ) -> dict[OffsetKey, Any]:
         """Another connector's open transaction may lie before this one's last commit. With `wait` it reads up
-        to the high watermark, and so waits for that transaction; without, the result may be outdated."""
+        to the high watermark, and so waits for that transaction; without, the result may be outdated.
+        Sinks write without transactions, so they can read uncommitted and never wait."""
         prefix, found = f"{self._id}/".encode(), {}
-        async with Consumer(self._client) as consumer:
+        async with Consumer(self._client, isolation=isolation) as consumer:
             await consumer.assign([self._partition])
             if wait:
                 ends = {self._partition: await high_watermark(self._client, self._partition)}
@@ -78,7 +82,9 @@ class OffsetStore:
                 pass  # Starting it is enough.
 
     async def delete(self) -> None:
-        await self.write(dict.fromkeys(await self.read()))
+        await self.write(
+            dict.fromkeys(await self.read(isolation="read_uncommitted") | await self.read(wait=False))
+        )
 
 
 def encode_offset(offset: object) -> bytes:

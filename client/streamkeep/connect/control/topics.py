@@ -23,17 +23,22 @@ CLOSE_TIMEOUT_MS = 1_000
 
 # Each start reads a partition from its beginning, and the active segment is never compacted.
 _COMPACTED = {"cleanup_policy": "compact", "segment_bytes": "1MiB"}
+_SPECS = {
+    # Each commit leaves a transaction marker, which stays as long as a tombstone does.
+    OFFSETS_TOPIC: TopicSpec(OFFSETS_PARTITIONS, _COMPACTED | {"delete_retention_ms": "60s"}),
+    CONTROL_TOPIC: TopicSpec(1, _COMPACTED),
+}
 
 
 async def ensure_connect_topics(client: Client) -> None:
     """An operator may have created them, with settings under which offsets would expire."""
-    for name, partitions in ((OFFSETS_TOPIC, OFFSETS_PARTITIONS), (CONTROL_TOPIC, 1)):
-        await ensure_topic(client, name, TopicSpec(partitions, _COMPACTED))
+    for name, spec in _SPECS.items():
+        await ensure_topic(client, name, spec)
         (topic,) = await Admin(client).describe_topics([name])
         policy = (await Admin(client).describe_topic_settings(name))["cleanup_policy"].value
-        if (len(topic.partitions), policy) != (partitions, "compact"):
+        if (len(topic.partitions), policy) != (spec.partitions, "compact"):
             raise Refused(
-                f"the topic {name} needs cleanup_policy=compact and a partition count of {partitions}"
+                f"the topic {name} needs cleanup_policy=compact and a partition count of {spec.partitions}"
             )
 
 

@@ -10,6 +10,7 @@ from streamkeep.connect.connector import BaseSink, Connector
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.policy import UNRESTRICTED, Policy
+from streamkeep.connect.records import Record
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.plugins import load_connector
 from streamkeep.connect.settings.schema import build, check_names, settings_of
@@ -20,7 +21,7 @@ from streamkeep.connect.settings.secrets import (
     passwords_in,
     strings_in,
 )
-from streamkeep.connect.settings.transforms import load_transforms
+from streamkeep.connect.settings.transforms import Route, apply_transforms, load_transforms
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -55,6 +56,10 @@ class Factory:
                     "write ${env:NAME} or ${file:PATH} in its place"
                 )
 
+    def routed(self, topic: str) -> str:
+        routes = [each for each in self.transforms if isinstance(each, Route)]
+        return apply_transforms(routes, Record(topic, None))[0].topic
+
     def create(self, context: Context) -> Any:
         """References are resolved each time, so a retry picks up a rotated secret."""
         given = self.definition.config
@@ -64,6 +69,7 @@ class Factory:
                 for secret in [text] if self.settings[name].is_secret else passwords_in(text):
                     self.secrets.add(secret)
         connector: Any = build(self.kind, resolved, from_text=(n for n in given if has_reference(given[n])))
+        context.routed = self.routed
         object.__setattr__(connector, "context", context)  # The dataclass may be frozen.
         return connector
 

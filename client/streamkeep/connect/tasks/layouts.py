@@ -26,7 +26,7 @@ async def store_layout(runtime: Runtime, factory: Factory) -> str:
 
 async def with_layout(runtime: Runtime, factory: Factory, digest: str) -> Factory:
     """The current settings, but for those of an earlier layout."""
-    layout = (await runtime.offsets.read()).get((LAYOUTS, digest))
+    layout = (await runtime.offsets.read(isolation="read_uncommitted")).get((LAYOUTS, digest))
     if layout is None:
         raise Refused(
             "the settings of an unfinished write are gone from the offsets topic; reset the offsets"

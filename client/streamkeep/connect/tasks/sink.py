@@ -12,6 +12,7 @@ from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS, topic_exists
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import Range
 from streamkeep.connect.settings.factory import Factory
+from streamkeep.connect.tasks.checkpoints import Checkpoint, Checkpoints
 from streamkeep.connect.tasks.dead_letters import DeadLetters
 from streamkeep.connect.tasks.layouts import store_layout, with_layout
 from streamkeep.connect.tasks.progress import Progress
@@ -49,6 +50,8 @@ class SinkRun:
         self._producer = Producer(runtime.client)
         self._dead_letters = DeadLetters(definition, progress.context, self._producer)
         self._writer = SinkWriter(factory, progress, self._dead_letters)
+        self._checkpoints = Checkpoints(runtime.offsets, runtime.client.rng.randbytes(8).hex())
+        self._mark = Mark(runtime.job.id)
         self._layout = ""
         self._ends: dict[TopicPartition, int] = {}
         """With `once`: how far it has still to write."""
@@ -119,29 +122,36 @@ class SinkRun:
         if not gained:
             return
         committed, earliest = await consumer.committed(gained), await consumer.beginning_offsets(gained)
+        checkpoints = await self._checkpoints.read()
         for key, buffer in gained.items():
-            await self._find_start(buffer, committed[key], earliest[key])
+            fallback = checkpoints.get(buffer.partition, Checkpoint(earliest[key], self._mark))
+            await self._find_start(buffer, committed[key], fallback)
             consumer.check_held(buffer)
             await consumer.seek(key, buffer.end)
             consumer.buffers[key] = buffer
             consumer.resume(key)
 
     async def _find_start(
-        self, buffer: PartitionBuffer, committed: CommittedOffset | None, earliest: int
+        self, buffer: PartitionBuffer, committed: CommittedOffset | None, fallback: Checkpoint
     ) -> None:
-        mark = None if committed is None else mark_of(committed)
+        """It commits the start, so that the group shows its lag and notices retention passing it."""
+        offset, mark = fallback
         if isinstance(self._writer.sink, TransactionalSink):
             buffer.start = await self._writer.sink.stored_offset(buffer.partition)
-            buffer.end = buffer.start or earliest
-            await self._consumer.commit_mark(
-                buffer, buffer.end, Mark(self._runtime.job.id)
-            )  # For `group lag`.
-        elif committed is None or (mark is not None and mark.id != self._runtime.job.id):
-            buffer.start = buffer.end = earliest
+            buffer.end = buffer.start or offset
         else:
-            buffer.start = buffer.end = committed.offset
-            if mark is not None and mark.until is not None and mark.until > buffer.start:
-                buffer.plan = mark
+            if committed is not None and (found := mark_of(committed) or self._mark).id == self._mark.id:
+                offset, mark = committed.offset, found
+            buffer.start = buffer.end = offset
+            buffer.plan = mark if (mark.until or 0) > offset else None
+        await self._commit(buffer, buffer.end, buffer.plan or self._mark)
+
+    async def _commit(self, buffer: PartitionBuffer, offset: int, mark: Mark) -> None:
+        await self._consumer.commit_mark(buffer, offset, mark)
+        if not isinstance(self._writer.sink, TransactionalSink):
+            copied = await self._checkpoints.send(self._producer, buffer.partition, Checkpoint(offset, mark))
+            if mark.until is not None:  # If any other copy is lost, only the last range is written again.
+                await copied
 
     async def _write_due(self, limits: Batching) -> None:
         buffers = sorted(self._consumer.held(), key=lambda each: -each.memory_bytes)
@@ -156,7 +166,7 @@ class SinkRun:
     async def _write(self, buffer: PartitionBuffer, span: Range) -> None:
         self._consumer.check_held(buffer)
         plan = buffer.plan or Mark(self._runtime.job.id, span.end, self._layout)
-        commit_plan = partial(self._consumer.commit_mark, buffer, span.start, plan)
+        commit_plan = partial(self._commit, buffer, span.start, plan)
         if plan.layout == self._layout:
             await self._writer.write(span, buffer.take(span), commit_plan)
         else:
@@ -164,7 +174,7 @@ class SinkRun:
             async with aclosing(SinkWriter(factory, self._progress, self._dead_letters)) as writer:
                 await writer.open()
                 await writer.write(span, buffer.take(span), commit_plan)
-        await self._consumer.commit_mark(buffer, span.end, Mark(plan.id))
+        await self._commit(buffer, span.end, self._mark)
         buffer.start, buffer.plan = span.end, None
         self._progress.succeeded()
 

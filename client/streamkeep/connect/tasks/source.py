@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from itertools import groupby
 from operator import attrgetter
 from typing import Any
@@ -15,7 +16,6 @@ from streamkeep.connect.control.topics import CLOSE_TIMEOUT_MS
 from streamkeep.connect.errors import Refused, Rejected, Unavailable
 from streamkeep.connect.records import Batch, Record, size_of
 from streamkeep.connect.settings.factory import Factory
-from streamkeep.connect.settings.transforms import Route, apply_transforms
 from streamkeep.connect.tasks.dead_letters import Bad, DeadLetters, transform_all
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.read_ahead import ReadAhead
@@ -92,10 +92,8 @@ class PartReader:
         self._stored = {key: value for key, value in stored.items() if key[0] == self._part}
         self._progress.offset = self._stored.get((self._part,))
         await self._dead_letters.create_topic()
-        routes = [each for each in self._transforms if isinstance(each, Route)]
         for topic in await self._source.initial_topics():
-            (routed,) = apply_transforms(routes, Record(topic, None))
-            await self._output.prepare(routed.topic, topic)
+            await self._output.prepare(self._progress.context.routed(topic), topic)
 
     async def _read_to_end(self) -> None:
         offset = json.loads(json.dumps(self._offset_of(self._stored))) if self._stored else None
@@ -108,6 +106,9 @@ class PartReader:
             await reading
         finally:
             await stop_tasks(reading)
+            if self._transaction is not None:
+                with suppress(TimeoutError):  # The next reader aborts it, too.
+                    await asyncio.wait_for(self._transaction.abort(), CLOSE_TIMEOUT_MS / 1_000)
         if self._transaction is not None:
             raise Refused("the source ended after a partial batch")
 
@@ -154,6 +155,7 @@ class PartReader:
     async def _commit(self, transaction: Transaction[bytes, bytes]) -> None:
         # Offsets go last, so that a long transaction does not hold up readers of the offsets topic.
         await self._runtime.offsets.send(self._producer, self._offsets)
+        self._transaction = None  # From here on, the commit or the next reader ends it.
         await transaction.commit()
         offsets, progress = self._offsets, self._progress
         for key, value in offsets.items():
@@ -165,7 +167,7 @@ class PartReader:
         progress.records += self._records
         progress.bytes += self._bytes
         progress.rejected += self._rejected
-        self._transaction, self._offsets = None, {}
+        self._offsets = {}
         self._records = self._bytes = self._rejected = 0
         await self._source.stored(self._part, progress.offset)
         progress.succeeded()

@@ -15,10 +15,13 @@ from streamkeep.connect.tasks.dead_letters import UNSENDABLE, Bad
 from streamkeep.connect.tasks.runtime import Runtime
 from streamkeep.producer.arguments import check_size, record_size
 from streamkeep.producer.producer import Producer
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import InvalidTopicNameError, UnknownPartitionError
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.records import FRAME_HEADER_BYTES
 from streamkeep_common.topics import check_topic_name, is_internal
+
+_logger = get_logger(__name__)
 
 
 class TopicRules(NamedTuple):
@@ -28,6 +31,7 @@ class TopicRules(NamedTuple):
     max_batch_bytes: int
     before_ms: float
     after_ms: float
+    retention_ms: float
 
     def check(self, records: Sequence[Record], times_ms: Sequence[int], now_ms: int) -> None:
         if self.needs_key and any(each.key is None for each in records):
@@ -47,7 +51,7 @@ class SourceOutput:
         self._producer = producer
         self._rules: dict[str, TopicRules] = {}
 
-    async def prepare(self, topic: str, origin: str | None = None) -> None:
+    async def prepare(self, topic: str, origin: str | None = None, *, has_own_times: bool = False) -> None:
         """`origin` is the topic that the source named, before a transform changed it."""
         if topic in self._rules:
             return
@@ -56,6 +60,8 @@ class SourceOutput:
             raise InvalidTopicNameError(f"a source cannot write to the internal topic '{topic}'")
         asked, given = self._source.topic_spec(origin or topic), self._new_topics
         settings = {**asked.settings, **{name: str(value) for name, value in given.settings.items()}}
+        if has_own_times:  # Retention goes by timestamps, and would delete imported history at once.
+            settings.setdefault("retention_ms", "-1")
         spec = TopicSpec(given.partitions or asked.partitions, settings)
         await ensure_topic(self._client, topic, spec, given.replication_factor or 0)
         self._rules[topic] = await self._read_rules(topic)
@@ -68,7 +74,7 @@ class SourceOutput:
         bad = []
         for (topic, _), group in groups.items():
             try:
-                await self.prepare(topic, origin)
+                await self.prepare(topic, origin, has_own_times=group[0].timestamp_ms is not None)
             except InvalidTopicNameError as error:
                 bad += [Bad(record, error) for record in group]
             else:
@@ -90,6 +96,8 @@ class SourceOutput:
         first, now_ms = records[0], self._client.clock.now_ms()
         times_ms = [now_ms if each.timestamp_ms is None else each.timestamp_ms for each in records]
         self._rules[first.topic].check(records, times_ms, now_ms)
+        if min(times_ms) < now_ms - self._rules[first.topic].retention_ms:
+            self._warn_of_retention(first.topic)
         await self._producer.send_many(
             first.topic,
             [each.value for each in records],
@@ -99,16 +107,25 @@ class SourceOutput:
             partition=first.partition,
         )
 
+    def _warn_of_retention(self, topic: str) -> None:
+        context = self._source.context
+        if "retention" not in context.details:
+            warning = f"records are older than the retention_ms of '{topic}', and may be deleted at once"
+            context.details["retention"] = warning
+            _logger.warning("%s: %s", context.name, warning)
+
     async def _read_rules(self, topic: str) -> TopicRules:
         settings = await Admin(self._client).describe_topic_settings(topic)
+        policy = settings["cleanup_policy"].value
 
         def bound_ms(name: str) -> float:
             bound = int(settings[name].value)
             return bound if bound >= 0 and settings["timestamp_type"].value == "create" else math.inf
 
         return TopicRules(
-            needs_key="compact" in settings["cleanup_policy"].value,
+            needs_key="compact" in policy,
             max_batch_bytes=int(settings["max_batch_bytes"].value),
             before_ms=bound_ms("timestamp_before_max_ms"),
             after_ms=bound_ms("timestamp_after_max_ms"),
+            retention_ms=bound_ms("retention_ms") if "delete" in policy else math.inf,
         )

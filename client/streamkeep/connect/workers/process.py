@@ -21,7 +21,7 @@ from streamkeep.connect.errors import Unavailable
 from streamkeep.connect.tasks.progress import Progress
 from streamkeep.connect.tasks.runtime import STOP_S, Job, Runtime
 from streamkeep.connect.workers.connection import Connection
-from streamkeep.security import ClientSecurity
+from streamkeep.security import VARIABLES
 from streamkeep_common.limits import MIB
 
 PING, STOP = b"\n", b"stop\n"
@@ -65,7 +65,8 @@ class TaskProcess:
         return [own] if not self._statuses or (is_starting and own.state == "retrying") else self._statuses
 
     async def _attempt(self) -> None:
-        environment = ClientSecurity().environment(os.environ)  # Programs that it starts get no login.
+        # Programs that the connector starts must not inherit the worker's login.
+        environment = {name: value for name, value in os.environ.items() if name not in VARIABLES.values()}
         command = (sys.executable, "-P", "-m", f"{__package__}.child", self._runtime.definition.name)
         # Its own process group keeps the terminal's Ctrl-C away, and includes whatever the connector starts.
         child = await asyncio.create_subprocess_exec(

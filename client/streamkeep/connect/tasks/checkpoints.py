@@ -1,0 +1,50 @@
+"""Copies of a sink's committed offsets and plans, in the offsets topic.
+
+A group's offsets expire while it has no members, and a sink that was stopped for that long would write
+everything again. The copies are used only where the group has no offset. Nothing fences them, so each run
+writes under its own key and the furthest counts: a zombie's late copy cannot replace its successor's.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import NamedTuple
+
+import msgspec
+
+from streamkeep.connect.control.offsets import OffsetKey, OffsetStore
+from streamkeep.connect.records import Partition
+from streamkeep.connect.tasks.sink_consumer import Mark
+from streamkeep.producer.delivery import Deliveries
+from streamkeep.producer.producer import Producer
+
+_PREFIX = "checkpoints"
+
+
+class Checkpoint(NamedTuple):
+    offset: int
+    mark: Mark
+
+
+class Checkpoints:
+    def __init__(self, store: OffsetStore, run_id: str = "") -> None:
+        self._store = store
+        self._run_id = run_id
+        self._found: defaultdict[Partition, dict[OffsetKey, Checkpoint]] = defaultdict(dict)
+
+    async def read(self) -> dict[Partition, Checkpoint]:
+        self._found.clear()
+        for key, value in (await self._store.read(isolation="read_uncommitted")).items():
+            if key[0] == _PREFIX:
+                _, topic, number, topic_id, _ = key
+                self._found[Partition(topic, int(number), topic_id)][key] = msgspec.convert(value, Checkpoint)
+        return {
+            partition: max(found.values(), key=lambda each: (each.offset, each.mark.until or 0))
+            for partition, found in self._found.items()
+        }
+
+    async def send(self, producer: Producer, partition: Partition, checkpoint: Checkpoint) -> Deliveries:
+        """Call it once the group has accepted the commit. It replaces the copies that `read` has found."""
+        key = (_PREFIX, *map(str, partition), self._run_id)
+        replaced = dict.fromkeys(self._found.pop(partition, {}).keys() - {key})
+        return await self._store.send(producer, {key: msgspec.to_builtins(checkpoint), **replaced})
