@@ -37,7 +37,8 @@ def check(invocation: Invocation, definition: Definition) -> None:
                 note(f"The topic '{topic}' does not exist yet.")
 
     with_control(invocation, work)
-    emit(invocation, {"name": definition.name, "ok": True})
+    if invocation.is_data:
+        emit(invocation, {"name": definition.name, "ok": True})
     note(f"{definition.name} is ready to run.")
 
 

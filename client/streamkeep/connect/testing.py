@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import types
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -21,6 +21,8 @@ from streamkeep.connect.workers.standalone import check_runtime, clean_up, regis
 from streamkeep_common.seams.tasks import start_task
 
 __all__ = ["Run", "Status", "check", "delete", "kill_at_every_await", "run_once", "running"]
+
+_UNWIND_S = 0.05
 
 
 class Run:
@@ -90,15 +92,16 @@ async def kill_at_every_await(
     A killed task loses its connection first, so it can neither commit, abort nor leave its group. It is then
     cancelled to free its resources: unlike after SIGKILL, the connector's `finally` blocks run.
     """
-    for kills in itertools.count():
-        try:
-            async with scenario() as definition:
-                if not await _Killer(kills).run(bootstrap, definition):
-                    break
-                await run_once(bootstrap, definition)
-        except Exception as error:
-            error.add_note(f"in the round with a kill at await {kills + 1}")
-            raise
+    async with AsyncExitStack() as leftovers:
+        for kills in itertools.count():
+            try:
+                async with scenario() as definition:
+                    if not await _Killer(kills, leftovers).run(bootstrap, definition):
+                        break
+                    await run_once(bootstrap, definition)
+            except Exception as error:
+                error.add_note(f"in the round with a kill at await {kills + 1}")
+                raise
     return kills
 
 
@@ -115,7 +118,8 @@ async def _task(
 class _Killer:
     """Steps a task's coroutines, and freezes them all after a number of waits."""
 
-    def __init__(self, waits: int) -> None:
+    def __init__(self, waits: int, leftovers: AsyncExitStack) -> None:
+        self._leftovers = leftovers
         self._waits_left = waits
         self._tasks: list[asyncio.Task[None]] = []
         self._halted = asyncio.Event()
@@ -134,7 +138,10 @@ class _Killer:
                 return not main.done()
         finally:
             self._is_unwinding = True
-            await stop_tasks(*self._tasks)
+            # Without a connection, aborting and leaving the group end only by their timeouts.
+            unwinding = start_task(stop_tasks(*self._tasks))
+            self._leftovers.push_async_callback(asyncio.wait, [unwinding])
+            await asyncio.wait([unwinding], timeout=_UNWIND_S)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         async def stepped() -> None:
