@@ -106,6 +106,12 @@ async def read_all(bootstrap, isolation):
     return effects
 
 
+async def committed_count(bootstrap):
+    async with Consumer(bootstrap, group="carrier-delays") as consumer:
+        committed = await consumer.committed(await consumer.partitions_for(INPUT))
+    return sum(each.offset for each in committed.values() if each)
+
+
 async def run(seconds, loop_kills, seed):
     """Prints what happened, and returns the number of faults."""
     departures, tally, live = load_departures(), Tally(), Effects()
@@ -125,10 +131,13 @@ async def run(seconds, loop_kills, seed):
                 following.cancel()
         finally:
             await loop.kill()
+        behind = tally.departures - await committed_count(cluster.bootstrap)
         final = await read_all(cluster.bootstrap, "read_committed")
         everything = await read_all(cluster.bootstrap, "read_uncommitted")
     print(f"{tally.departures} flights; kill -9 of a broker {broker_kills} times, of the loop {loop_kills}")
     print(f"{everything.inputs.total() - final.inputs.total()} results stand in aborted transactions")
+    if behind:
+        print(f"the loop has not got to {behind} flights in time; they count as missing")
     total = 0
     for name, effects in (("during the run", live), ("afterwards", final)):
         faults = effects.faults(feeding.result(), tally)
