@@ -59,7 +59,8 @@ async def opened(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterato
     release: Path = request.param
     told = json.loads((release / "expected.json").read_text())
     with tarfile.open(release / "data.tar.xz") as packed:
-        packed.extractall(tmp_path, filter="data")
+        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none.
+        packed.extractall(tmp_path)
     brokers = max(replica for each in told["topics"] for replica in each["partitions"][0]["replicas"])
     cluster = Cluster(tmp_path, brokers=brokers, broker_flags={"compaction-check-ms": "100"})
     written_ms = max(int(each["last_append_time_ms"]) for each in told_producers(told["partitions"]))

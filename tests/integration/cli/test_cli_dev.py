@@ -120,7 +120,8 @@ def test_a_directory_with_one_coordinator_keeps_to_it_and_to_its_ports(bare: Str
 def test_a_cluster_of_an_earlier_release_is_raised_to_the_newest_level(bare: Streamctl) -> None:
     data_dir = bare.home / "old"
     with tarfile.open(OLD_DATA) as packed:
-        packed.extractall(data_dir, filter="data")
+        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none.
+        packed.extractall(data_dir)
     started = bare.process(*START, "--data-dir", str(data_dir), "--detach")
     newest = max(FEATURE_LEVELS)
     assert f"works at feature level {newest} now" in started.err
