@@ -8,7 +8,7 @@ SYNC   := UV_PROJECT_ENVIRONMENT=$(VENV) UV_PYTHON_DOWNLOADS=never UV_PYTHON_INS
 CODE   := common client coordinator broker cli tests scripts examples
 
 .PHONY: setup demo test check protos bench pipes flights metadata-scale memory catch-up compaction compaction-speed fuzz exactly-once crash sim mutants failover soak history damage interop kubernetes docs picture fmt clean
-.PHONY: bench-groups groups
+.PHONY: bench-authorizer bench-groups groups
 .PHONY: connectors connect-playground bench-postgres
 
 .PHONY: bench-connect bench-streams streams-flights streams-soak
@@ -76,6 +76,10 @@ bench-groups: setup
 # Connect's workers: the memory of idle connectors, and the pause when a worker is killed or stopped.
 bench-connect: setup
 	$(BIN)/python -m tests.bench.connect
+
+# ACLs: the time of one decision, and a broker with the authorizer beside one without.
+bench-authorizer: setup
+	$(BIN)/python -m tests.bench.authorizer
 
 # Three `consume -g` processes, one killed and one stopped for 15 s: what was printed, and what of it twice.
 groups: setup

@@ -65,3 +65,11 @@ async def test_a_server_does_not_start_with_settings_that_cannot_work(world):
         world.brokers[1].kill()
         with patch.dict(world.settings, wrong), pytest.raises(InvalidSettingError, match=min(wrong)):
             await world.start_broker(1)
+
+
+@simulated()
+async def test_deletions_by_topic_id_are_logged_with_the_name(world):
+    await world.admin.delete_records({("orders", 0): 0})
+    await world.admin.delete_topic("orders")
+    for host in (world.brokers[1], world.coordinators[1]):
+        assert (await world.audited(host, "administration"))[-1]["topics"] == ["orders"]

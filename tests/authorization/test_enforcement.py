@@ -6,7 +6,12 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep import Acl, Admin, Producer
-from streamkeep.errors import AuthorizationFailedError, TransactionAbortedError, UnknownTopicError
+from streamkeep.errors import (
+    AuthorizationFailedError,
+    TransactionAbortedError,
+    TransactionOutcomeUnknownError,
+    UnknownTopicError,
+)
 from streamkeep_broker.services.access.records import RECORD_RULES
 from streamkeep_common import methods
 from streamkeep_common.seams import RpcError
@@ -234,3 +239,44 @@ async def test_an_operator_cannot_give_a_super_user_a_password(world):
     await operator.create_user("bob", "password")
     with pytest.raises(AuthorizationFailedError, match="only a super user"):
         await operator.create_user("admin", "password")
+
+
+@simulated(coordinators=3)
+async def test_a_coordinator_that_was_never_asked_still_serves_when_the_quorum_is_lost(world):
+    await world.allow("ann", "read topic orders")
+    for host in world.coordinators.values():
+        host.kill()
+    for number in world.coordinators:
+        await world.start_coordinator(number)
+        await world.sleep(5)
+    world.coordinators[1].kill()
+    world.coordinators[2].kill()
+    assert [each.name for each in await Admin(world.client_of("ann")).list_topics()] == ["orders"]
+
+
+@simulated()
+async def test_a_commit_that_is_refused_is_not_reported_as_aborted(world):
+    """An earlier attempt of the same commit may have gone through."""
+    await world.allow("ann", "write topic orders", "write transactional-id t")
+    transaction = await (await world.producer("ann", transactional_id="t")).begin_transaction()
+    await (await transaction.send("orders", b"v"))
+    await world.revoke("ann", "write transactional-id t")
+    await world.sleep(1)
+    with pytest.raises(TransactionOutcomeUnknownError, match="no write access"):
+        await asyncio.wait_for(transaction.commit(), 1)
+
+
+@simulated(authorizer="off", brokers=3)
+async def test_an_open_transaction_survives_a_rolling_restart_that_turns_the_authorizer_on(world):
+    await world.allow("ann", "write topic orders", "write transactional-id t")
+    async with (await world.producer("ann", transactional_id="t")).transaction() as transaction:
+        world.settings["authorizer"] = "acl"
+        for number, host in world.brokers.items():
+            await (await transaction.send("orders", b"v"))
+            host.kill()
+            await world.start_broker(number)
+            await world.sleep(2)
+        await transaction.send("orders", b"v")
+    consumer = await world.consumer("admin")
+    await consumer.assign({("orders", 0): 0})
+    assert [(await anext(consumer)).offset for _ in range(4)] == [0, 1, 2, 3]

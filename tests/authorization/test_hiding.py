@@ -1,9 +1,14 @@
 """What a caller may not describe looks absent, and verifiers reach no client."""
 
+import asyncio
 import re
 from unittest.mock import patch
 
+import pytest
+
 from streamkeep import Admin, Producer
+from streamkeep.errors import AuthorizationFailedError
+from streamkeep.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep_common import methods
 from tests.authorization.world import BROKER, COORDINATOR, simulated
 from tests.waiting import until
@@ -11,6 +16,15 @@ from tests.waiting import until
 
 def topics_of(consumer):
     return sorted(each.topic for each in consumer.assignment())
+
+
+async def next_despite_refusals(world, member):
+    """The broker may end the fetch before the group takes the partition away."""
+    while True:
+        try:
+            return await anext(member)
+        except AuthorizationFailedError:
+            await world.sleep(0.1)
 
 
 @simulated()
@@ -114,3 +128,24 @@ async def test_only_brokers_get_verifiers_where_anybody_may_watch(world):
         for_client = await watched("admin")
         assert for_client.startswith(form) and "stored_key" not in for_client
         assert "stored_key" in await watched("broker-9")
+
+
+@simulated()
+async def test_a_topic_that_was_hidden_for_a_while_is_not_taken_for_a_new_one(world):
+    await world.allow("ann", "all topic orders", "read group g")
+    producer = await world.producer("ann")
+    member, assigned = await world.consumer("ann", group="g"), await world.consumer("ann")
+    await member.subscribe(re.compile(".*"))
+    await assigned.assign({("orders", 0): "earliest"})
+    await producer.send("orders", b"first")
+    assert (await anext(member)).value == (await anext(assigned)).value == b"first"
+    await member.commit()
+    reading = asyncio.create_task(next_despite_refusals(world, member))
+    await world.revoke("ann", "all topic orders")
+    await world.sleep(REFRESH_INTERVAL_S + 5)
+    await world.allow("ann", "all topic orders")
+    assert (await (await producer.send("orders", b"second"))).offset == 1
+    assert (await reading).value == b"second"
+    with pytest.raises(AuthorizationFailedError):
+        await anext(assigned)
+    assert assigned.position(("orders", 0)) == 1

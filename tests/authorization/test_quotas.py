@@ -1,10 +1,12 @@
 """Quotas slow their client and nobody else. All times are virtual."""
 
 import asyncio
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from streamctl.consuming import read_spans
+from streamctl.failures import CommandError
 from streamkeep import Admin, Quota
 from streamkeep.metadata_cache import MetadataCache
 from streamkeep_common.authorization.quotas import REQUESTS, Buckets, Limit, find_limit
@@ -116,3 +118,30 @@ async def test_a_connection_above_the_quota_is_slow_until_a_place_is_free(world)
     assert await seconds(write(second, 10)) == pytest.approx(9, abs=1)
     await first.close()
     assert await seconds(write(second, 10)) < 2
+
+
+@simulated(authorizer="off", coordinators=3, brokers=3)
+async def test_groups_transactions_and_the_cluster_work_under_the_smallest_default_quota(world):
+    await world.admin.set_quota(Quota("User:*", requests_per_s=1, connections=1))
+    await world.admin.create_topic("results")
+    await world.fill("orders", 3)
+    consumer, producer = (
+        await world.consumer("ann", group="g"),
+        await world.producer("ann", transactional_id="t"),
+    )
+    await consumer.subscribe("orders")
+    for _ in range(3):
+        record = await anext(consumer)
+        async with producer.transaction(consumer) as transaction:
+            await transaction.send("results", record.value)
+    assert (await world.admin.list_group_offsets(["g"]))["g"]["orders", 0].offset == 3
+
+
+@simulated(authorizer="off")
+async def test_streamctl_consume_does_not_take_a_quota_for_a_stall(world):
+    await world.fill("orders", 2, 10_000)
+    await limit(world, fetch_bytes_per_s=1_000)
+    sink, partition = AsyncMock(is_full=False), ("orders", 0)
+    with pytest.raises(CommandError, match="no record came for 2 s"):
+        await read_spans(await world.consumer("ann"), {partition: 0}, {partition: 3}, sink, stall_timeout_s=2)
+    assert sink.take.await_count == 2

@@ -26,6 +26,7 @@ class World(WholeCluster):
 
     async def start(self):
         await super().start()
+        await self.sleep(1)  # Until the coordinators have loaded the ACLs.
         self._machines = {}
         self.admin = Admin(self.client_of("admin"))
         self.ids = {}

@@ -15,8 +15,9 @@ from streamctl.invocation import F, Invocation, cluster_options, dry_run_option,
 from streamctl.output import Table, counted, emit, note
 
 if TYPE_CHECKING:
-    from streamkeep import Acl
+    from streamkeep import Acl, Admin
 
+_RULES_PER_REQUEST = 1_000
 _RESOURCE_OPTIONS = "--topic, --group, --transactional-id or --cluster"
 
 
@@ -138,7 +139,7 @@ def remove(
     if found:
         if not dry_run:
             confirm_change(invocation, f"Remove {counted(len(found), 'rule')} of {principal}?", yes=yes)
-        ask(invocation, lambda cluster: cluster.admin.remove_acls(found, validate_only=dry_run))
+        ask(invocation, lambda cluster: _remove_all(cluster.admin, found, dry_run=dry_run))
         _show(invocation, found)
         note(f"{'Would remove' if dry_run else 'Removed'} {counted(len(found), 'rule')}.")
     missing = ", ".join(f"`{each}`" for each in named if each not in found)
@@ -217,6 +218,13 @@ def _rules(
     if not rules:
         raise click.UsageError(f"give at least one {_RESOURCE_OPTIONS}")
     return list(dict.fromkeys(rules))
+
+
+async def _remove_all(admin: Admin, rules: Sequence[Acl], *, dry_run: bool) -> None:
+    """Deny rules go last, so that nothing more is allowed between two requests."""
+    ordered = sorted(rules, key=lambda each: each.deny)
+    for start in range(0, len(ordered), _RULES_PER_REQUEST):
+        await admin.remove_acls(ordered[start : start + _RULES_PER_REQUEST], validate_only=dry_run)
 
 
 def _covers(rule: Acl, name: str) -> bool:

@@ -53,7 +53,8 @@ class Producer(TransactionalProducer, Generic[K, V]):
     delivery_timeout_ms
                     how long a record is retried, from when its batch was begun; then its delivery fails with
                     DeliveryTimeoutError, or with NotEnoughReplicasError if it was refused for that reason
-                    each time and is in no log. No retriable error surfaces before (default 120000).
+                    each time and is in no log. No retriable error surfaces before (default 120000). The time
+                    starts again whenever a quota holds the producer back.
     max_in_flight   batches of one partition that may be unanswered, 1 to 5 (default 5).
     partitioner     how a key's bytes choose its partition: "murmur2" (default) as with Kafka's Java client,
                     aiokafka and kafka-python, or "crc32" as with librdkafka (confluent-kafka, kcat), where an

@@ -8,11 +8,13 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import islice
 
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from streamkeep_common.access.audit_file import AuditFile
+from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import CallInfo, Clock
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
@@ -23,6 +25,7 @@ REFUSALS_PER_S = 20
 log."""
 
 MAX_TEXT = 1_000
+MAX_TOPIC_IDS = 10_000
 MAX_REQUEST_BYTES = MIB
 
 _logger = logging.getLogger(__name__)
@@ -50,14 +53,27 @@ class AuditLog:
             self._write(kind, {**_call_fields(info, path), "allowed": False, **bounded})
 
     def administration(
-        self, info: CallInfo, path: str, request: Message, response: Message | None, rules: Sequence[str]
+        self,
+        info: CallInfo,
+        path: str,
+        request: Message,
+        response: Message | None,
+        *,
+        rules: Sequence[str],
+        image: ClusterImage,
     ) -> None:
-        """Without a response the call failed or was cancelled, and may have taken effect all the same."""
+        """Without a response the call failed or was cancelled, and may have taken effect all the same.
+
+        `image` is from before the call, and so has the names of topics that it deleted by id.
+        """
         outcome = "unknown" if response is None else ",".join(sorted(set(_error_codes(response)))) or "ok"
         fields = {
             "allowed": True,
             "rule": "; ".join(rules),
             "request": _request_fields(request),
+            "topics": sorted(
+                {image.topics[each].name for each in _topic_ids(request) if each in image.topics}
+            ),
             "outcome": outcome,
         }
         self._write("administration", {**_call_fields(info, path), **fields})
@@ -108,6 +124,16 @@ def _request_fields(request: Message) -> Mapping[str, object]:
     if (size := request.ByteSize()) > MAX_REQUEST_BYTES:
         return {"omitted_bytes": size}
     return MessageToDict(request, preserving_proto_field_name=True)
+
+
+def _topic_ids(message: Message) -> Iterator[bytes]:
+    for field, value in message.ListFields():
+        items = islice(value, MAX_TOPIC_IDS) if field.is_repeated else (value,)
+        if field.name in ("topic_id", "topic_ids"):
+            yield from items
+        elif field.name in ("topics", "partitions", "participants") and field.message_type is not None:
+            for item in items:
+                yield from _topic_ids(item)
 
 
 def _error_codes(message: Message) -> Iterator[str]:

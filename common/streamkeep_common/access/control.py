@@ -108,13 +108,14 @@ class AccessControl:
         caller = self._admit(info, path, rule) if self.is_enforcing else None
 
         async def proceed(allowed: Message) -> Message:
-            response = None
+            if not (rule.audited and (grounds := self._audited_grounds(caller, info, rule))):
+                return await handler(allowed, info)
+            response, before = None, self.policy.image()
             try:
                 response = await handler(allowed, info)
                 return response
             finally:
-                if rule.audited and (grounds := self._audited_grounds(caller, info, rule)):
-                    self._audit.administration(info, path, allowed, response, grounds)
+                self._audit.administration(info, path, allowed, response, rules=grounds, image=before)
 
         return await (proceed(request) if caller is None else rule.guard(caller, request, proceed))
 

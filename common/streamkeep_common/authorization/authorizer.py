@@ -10,11 +10,14 @@ from typing import NamedTuple
 from streamkeep_common.authorization.terms import (
     ALL,
     ALTER,
+    CLUSTER,
+    CREATE,
     DELETE,
     DESCRIBE,
     EVERYBODY,
     MAX_RESOURCE_NAME,
     READ,
+    TOPIC,
     WILDCARD,
     WRITE,
 )
@@ -86,6 +89,8 @@ class Authorizer:
                         return Decision(allowed=False, acl=acl)
                     if not decision.allowed:
                         decision = Decision(allowed=True, acl=acl)
+        if decision is _NO_RULE and operation == CREATE and resource_type == TOPIC:
+            return self._evaluate(principal, host, CREATE, CLUSTER, "")
         return decision
 
     def _candidates(self, principal: str, resource_type: str, name: str) -> Iterable[Acl]:

@@ -7,10 +7,12 @@ import asyncio
 from contextlib import suppress
 
 from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.seams import Clock
 from streamkeep_coordinator.quorum.driver import Driver
 from streamkeep_coordinator.quorum.local import LocalCoordinator
 
 READ_TIMEOUT_S = 2.0
+RETRY_S = 0.1
 
 
 class Participation:
@@ -35,6 +37,19 @@ class Participation:
         if not self._has_read and (self._reading is None or self._reading.done()):
             self._reading = asyncio.get_running_loop().create_task(self._read(), name="prove-participation")
         return self._has_read
+
+    def keep_trying(self, clock: Clock) -> None:
+        """Do not wait to be asked: by then the quorum may be gone, and access control would refuse all
+        clients."""
+
+        async def read_until_done() -> None:
+            while not self._has_read:
+                await self._read()
+                await clock.sleep(RETRY_S)
+
+        if self._reading is not None:
+            self._reading.cancel()
+        self._reading = asyncio.get_running_loop().create_task(read_until_done(), name="prove-participation")
 
     async def stop(self) -> None:
         if self._reading is not None:

@@ -45,7 +45,6 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     GetMetadataResponse,
     ListTopicsRequest,
     ListTopicsResponse,
-    NewTopic,
     TopicInfo,
 )
 
@@ -123,13 +122,6 @@ def _hide_load(brokers: Iterable[BrokerInfo]) -> None:
         broker.replicas = broker.leaders = 0
 
 
-def _check_create(caller: Caller, topic: NewTopic) -> Refusal:
-    """Create on the cluster covers every topic for which no rule of its own decides."""
-    if caller.decide(CREATE, TOPIC, topic.name).acl is None and caller.may(CREATE, CLUSTER):
-        return caller.check(CREATE, CLUSTER)
-    return caller.check(CREATE, TOPIC, topic.name)
-
-
 def _check_alter_user(caller: Caller, request: AlterUserRequest) -> Refusal:
     """Whoever sets a super user's password can become that user."""
     if refusal := caller.check(ALTER, CLUSTER):
@@ -150,7 +142,10 @@ def _alter_topics(method: UnaryMethod[Any, Any]) -> Rule:
 
 
 _create_topics = each_item(
-    methods.CREATE_TOPICS, {"topics": _check_create}, "outcomes", lambda topic: {"name": topic.name}
+    methods.CREATE_TOPICS,
+    {"topics": lambda caller, topic: caller.check(CREATE, TOPIC, topic.name)},
+    "outcomes",
+    lambda topic: {"name": topic.name},
 )
 _delete_topics = each_item(
     methods.DELETE_TOPICS,
