@@ -1,12 +1,13 @@
 import asyncio
 import itertools
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 
 import pytest
 
 from streamkeep import Admin, Producer
-from streamkeep.connect import Refused, Unavailable
+from streamkeep.connect import Batching, Refused, Unavailable
 from streamkeep.connect.testing import delete, kill_at_every_await, run_once, running
 from tests.integration.connect import samples
 from tests.integration.connect.samples import Appender, Archiver, Inserter
@@ -21,13 +22,20 @@ def with_config(definition, **config):
 
 @every_kind
 async def test_a_sink_killed_at_every_await_keeps_its_promise(cluster, define, fill, tmp_path, kind):
-    topic, rounds, outcomes = await fill([0, 1, "bad", 2, 3, 4]), itertools.count(), []
+    topic, rounds, outcomes = await fill([0, 1, "bad", 2]), itertools.count(), []
+    starts = Counter()
+
+    class Unsteady(kind):
+        def batching(self):
+            """A successor cuts other ranges, as one that goes by the clock does."""
+            starts[self.context.name] += 1
+            return Batching(max_records=5 - starts[self.context.name])
 
     @asynccontextmanager
     async def scenario():
         folder = tmp_path / str(next(rounds))
         folder.mkdir()
-        definition = define(kind, {"folder": folder}, topics=[topic], dead_letters="killed")
+        definition = define(Unsteady, {"folder": folder}, topics=[topic], dead_letters="killed")
         yield definition
         outcomes.append(kind.written(folder))
         assert ("error.connector", definition["name"].encode()) in (await cluster.records("killed"))[
@@ -35,9 +43,9 @@ async def test_a_sink_killed_at_every_await_keeps_its_promise(cluster, define, f
         ].headers
 
     assert await kill_at_every_await(cluster.bootstrap, scenario) > 10
-    assert all(list(dict.fromkeys(each)) == [0, 1, 2, 3, 4] for each in outcomes)
+    assert all(list(dict.fromkeys(each)) == [0, 1, 2] for each in outcomes)
     # The plain sink's repeats show that kills do land between a write and its commit.
-    assert any(len(each) > 5 for each in outcomes) == (kind is Appender)
+    assert any(len(each) > 3 for each in outcomes) == (kind is Appender)
 
 
 @every_kind

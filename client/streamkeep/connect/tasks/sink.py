@@ -177,6 +177,8 @@ class SinkRun:
         await self._commit(buffer, span.end, self._mark)
         buffer.start, buffer.plan = span.end, None
         self._progress.succeeded()
+        if buffer.records:  # Working off a backlog can take long.
+            self._take_stock()
 
     def _take_stock(self) -> None:
         held = self._consumer.held()
