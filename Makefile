@@ -192,6 +192,16 @@ mutants: setup
 interop: setup
 	@$(BIN)/python -m tests.interop $(WRITERS)
 
+.PHONY: security bench-tls
+
+# The contract suites of the network over TLS, and clusters of six: secured by rolling restarts, and outliving their certificates.
+security: setup
+	SECURED=1 $(BIN)/pytest -q tests/security/test_rolling_restart.py tests/security/renewal_trial.py tests/sim/test_network_*_contract.py -k secured
+
+# Records a second with TLS, passwords and ACLs, beside plaintext. TMPDIR=/dev/shm takes the disk out of it.
+bench-tls: setup
+	@$(BIN)/python -m tests.bench.tls
+
 # The manifests on a real Kubernetes, with clients that write and read meanwhile. It makes one of its own (root, Debian 12,
 # cgroup v1, micromamba), or takes that of KUBECONFIG. TRIALS=all tries everything (or name some: kill,node), STRICT=1 judges its stalls by the limits.
 kubernetes: setup

@@ -47,9 +47,10 @@ def blocks(path: str) -> list[Block]:
 class Typist:
     """Somebody who types what a document says, in a directory of their own that has what the checkout has."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, *, exports_bootstrap: bool = True) -> None:
+        self._exports_bootstrap = exports_bootstrap
         self._home = home
-        self._bootstrap = ""
+        self.bootstrap = ""
         for name in SEEN_FROM_THE_CHECKOUT:
             (home / name).symlink_to(ROOT / name)
 
@@ -74,15 +75,16 @@ class Typist:
     def write(self, block: Block) -> Path:
         """Save a program under its name."""
         file = self._home / block.title
-        file.write_text(block.text.replace(_ADDRESS, self._bootstrap))
+        file.write_text(block.text.replace(_ADDRESS, self.bootstrap))
         return file
 
     def shell(self, line: str) -> str:
         """What a command prints."""
         line = line.replace(".venv/bin/", f"{Path(sys.executable).parent}/")
-        if line.endswith("dev --detach"):
+        line = line.replace(_ADDRESS, self.bootstrap or _ADDRESS)
+        if re.search(r" dev .*--detach$", line):
             processes = json.loads(self.run(["bash", "-c", f"{line} --port-base 0 -o json"]))
-            self._bootstrap = processes[0]["address"]
+            self.bootstrap = processes[0]["address"]
             return ""
         return self.run(["bash", "-o", "pipefail", "-c", line])
 
@@ -90,7 +92,9 @@ class Typist:
         """What a program prints, with the document's cluster and nothing else of our environment."""
         strange = ("STREAMKEEP_", "STREAMCTL_", "XDG_")
         environment = {name: value for name, value in os.environ.items() if not name.startswith(strange)}
-        environment |= {"HOME": str(self._home), "STREAMKEEP_BOOTSTRAP": self._bootstrap}
+        environment["HOME"] = str(self._home)
+        if self._exports_bootstrap:
+            environment["STREAMKEEP_BOOTSTRAP"] = self.bootstrap
         done = subprocess.run(
             command,
             cwd=self._home,

@@ -21,10 +21,12 @@ from tests.kubernetes.cluster import FOLDER, Cluster, KubectlError, OwnKubernete
 from tests.kubernetes.image import Builder
 from tests.kubernetes.misuse import misuse
 from tests.kubernetes.orderly import TAG
+from tests.kubernetes.security import security
 
 ASKED = os.environ.get("TRIALS", "")
 UNDER_LOAD = {
     "versions": changes.change_version,
+    "security": security,
     "outside": orderly.open_outside,
     "drain": partial(orderly.drain, nodes=None if ASKED else 1),
     "kill": orderly.kill_leader,

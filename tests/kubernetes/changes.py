@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 
+from tests.kubernetes import certificates
 from tests.kubernetes.client import Client
 from tests.kubernetes.cluster import NAMESPACE, Cluster, OwnKubernetes, log_of, say
 from tests.kubernetes.orderly import FORCED_S, ORDERLY_S, OVERLAYS, ROOT, TAG, apply, clean
@@ -32,7 +33,9 @@ def grow_the_quorum(cluster: Cluster) -> None:
     apply(cluster, "dev")
     cluster.streamctl("topic", "create", "kept")
     cluster.kubectl("exec", "-i", "coordinator-1", "--", "streamctl", "produce", "kept", stdin="hello\n")
+    certificates.issue(cluster)
     cluster.kubectl("apply", "-k", str(ROOT / OVERLAYS / "production"))
+    cluster.kubectl("delete", "pod", "coordinator-1", "broker-1")
     for number in (2, 3):
         add = ("quorum", "add", str(number), f"coordinator-{number}.{NAMESPACE}.svc:7101")
         cluster.until(lambda add=add: cluster.streamctl(*add) is not None, "the coordinator is added", 120)

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from tests.kubernetes import certificates
 from tests.kubernetes.cluster import CLOCK, Cluster, say
 
 HERE = Path(__file__).parent
@@ -46,6 +47,10 @@ class Client:
         settings = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "load"}, "data": script}
         self._kubectl("delete", "pod/load", "--ignore-not-found", "--now")
         self._kubectl("apply", "-f", "-", stdin=json.dumps(settings))
+        files = [
+            f"--from-file={certificates.folder() / name}" for name in ("ca.crt", "admin.crt", "admin.key")
+        ]
+        self._kubectl("create", "secret", "generic", "load", *files)
         self._kubectl("apply", "-f", "-", stdin=(HERE / "load.yaml").read_text())
         self._cluster.until(lambda: any("begun" in each for each in self._told()), "the client writes")
 

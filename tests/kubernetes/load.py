@@ -9,7 +9,7 @@ import logging
 import sys
 from pathlib import Path
 
-from streamkeep import Consumer, Producer
+from streamkeep import Consumer, Producer, Tls
 from streamkeep_common.seams.real.clock import RealClock
 
 INTERVAL_S = 0.005
@@ -17,6 +17,12 @@ STALL_S = 0.2
 """Shorter ones are not told."""
 DRAIN_S = 30.0
 END = Path("/tmp/end")
+TLS = Tls(
+    ca_file="/tls/ca.crt",
+    certificate_file="/tls/admin.crt",
+    key_file="/tls/admin.key",
+    server_name="streamkeep",
+)
 CLOCK = RealClock()
 
 
@@ -88,7 +94,7 @@ class Load:
 
 async def main(bootstrap: str, topic: str) -> None:
     load = Load()
-    async with Producer(bootstrap) as producer, Consumer(bootstrap) as consumer:
+    async with Producer(bootstrap, tls=TLS) as producer, Consumer(bootstrap, tls=TLS) as consumer:
         await consumer.assign(await consumer.partitions_for(topic), start="earliest")
         reading = asyncio.create_task(load.read(consumer))
         tell(begun=True)

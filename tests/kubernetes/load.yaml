@@ -13,6 +13,8 @@ spec:
     volumeMounts:
     - {name: scripts, mountPath: /scripts}
     - {name: tmp, mountPath: /tmp}
+    - {name: tls, mountPath: /tls}
   volumes:
+  - {name: tls, secret: {secretName: load}}
   - {name: scripts, configMap: {name: load}}
   - {name: tmp, emptyDir: {}}

@@ -23,9 +23,9 @@ def misuse(cluster: Cluster) -> None:
 
 
 def _another_cluster(cluster: Cluster) -> None:
-    """A claim that belongs to one cluster, mounted by a broker of another."""
+    """A broker without a certificate, pointed at the production cluster."""
     _set_environment(cluster, "broker", "STREAMKEEP_BROKER_COORDINATORS=streamkeep.streamkeep.svc:7101")
-    _until_said(cluster, "broker-1", "broker", "belong to cluster")
+    _until_said(cluster, "broker-1", "broker", "requires TLS")
     _set_environment(cluster, "broker", "STREAMKEEP_BROKER_COORDINATORS=streamkeep:7101")
     _kubectl(cluster, "delete", "pod", "broker-1")
 

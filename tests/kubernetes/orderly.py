@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.kubernetes import certificates
 from tests.kubernetes.client import DETOUR, Client
 from tests.kubernetes.cluster import CLOCK, NAMESPACE, Cluster, say
 
@@ -30,6 +31,7 @@ def apply(cluster: Cluster, overlay: str) -> None:
 
 def cold_start(cluster: Cluster, tag: str = TAG) -> float:
     """From nothing to ready; returns the seconds."""
+    certificates.issue(cluster)
     began_s = CLOCK.monotonic()
     manifests = cluster.kubectl("kustomize", str(ROOT / OVERLAYS / "production"))
     cluster.kubectl("apply", "-f", "-", stdin=manifests.replace(f"streamkeep:{TAG}", f"streamkeep:{tag}"))
@@ -52,7 +54,7 @@ def zones(cluster: Cluster) -> dict[str, str]:
 
 def names_in_use(cluster: Cluster) -> str:
     """What is there already of the things that `clean` deletes."""
-    names = (f"namespace/{NAMESPACE}", "pod/load", "configmap/load")
+    names = (f"namespace/{NAMESPACE}", "pod/load", "configmap/load", "secret/load")
     found = cluster.kubectl("get", *names, "--ignore-not-found", "-o", "name", namespace="default")
     return ", ".join(found.split())
 
@@ -61,7 +63,13 @@ def clean(cluster: Cluster) -> None:
     """Leave nothing in a cluster that is not ours."""
     cluster.kubectl("delete", "-k", str(ROOT / OVERLAYS / "node-ports"), "--ignore-not-found")
     cluster.kubectl(
-        "delete", "pod/load", "configmap/load", "--ignore-not-found", "--now", namespace="default"
+        "delete",
+        "pod/load",
+        "configmap/load",
+        "secret/load",
+        "--ignore-not-found",
+        "--now",
+        namespace="default",
     )
 
 
@@ -95,7 +103,7 @@ def _outside(
 ) -> subprocess.CompletedProcess[str]:
     command = [str(Path(sys.executable).parent / "streamctl"), *arguments, "--bootstrap", bootstrap]
     done = subprocess.run(
-        cluster.kubernetes.command(*command),
+        cluster.kubernetes.command(*command, *certificates.as_admin()),
         input=stdin,
         capture_output=True,
         text=True,

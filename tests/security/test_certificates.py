@@ -49,7 +49,7 @@ async def test_a_rule_chooses_the_name(world, rule, name):
 async def test_a_certificate_that_does_not_fit_the_rule_is_refused(world, wire):
     await world.start(certificate_principal="email")
     with refused("has no email that fits"):
-        await principal(world.dial(world.certified("alice")).open(wire))
+        await principal_after_retries(world.dial(world.certified("alice")), wire)
 
 
 async def test_bad_client_certificates_are_told_why(world, wire, tmp_path):
@@ -61,7 +61,7 @@ async def test_bad_client_certificates_are_told_why(world, wire, tmp_path):
         (world.certified("ANONYMOUS"), "cannot be the name of a principal"),
     ]:
         with refused(reason):
-            await principal(world.dial(tls).open(wire))
+            await principal_after_retries(world.dial(tls), wire)
     assert not world.callers
     assert ("127.0.0.1", "", "TLS failed: certificate has expired") in world.refusals
 
@@ -70,21 +70,21 @@ async def test_a_required_certificate_is_required_beside_a_password(world, wire)
     await world.start(tls_client_certificate="required")
     bob = Password("bob", PASSWORD)
     with refused("requires a client certificate"):
-        await principal(world.dial(world.trust, bob).open(wire))
-    assert await principal(world.dial(world.certified("machine"), bob).open(wire)) == "User:bob"
+        await principal_after_retries(world.dial(world.trust, bob), wire)
+    assert await principal_after_retries(world.dial(world.certified("machine"), bob), wire) == "User:bob"
 
 
 async def test_a_client_refuses_bad_server_certificates(world, wire, tmp_path):
     await world.start()
     for tls in (Tls(ca_file=Authority(tmp_path / "other").ca_file), Tls()):
         with refused("is not trusted: .*(issuer|self.signed)"):
-            await principal(world.dial(tls).open(wire))
+            await principal_after_retries(world.dial(tls), wire)
     world.authority.issue("broker", names=[x509.DNSName("elsewhere.test")])
     with refused("not valid for '127.0.0.1'"):
-        await principal(world.dial(world.trust).open(wire))
+        await principal_after_retries(world.dial(world.trust), wire)
     world.authority.issue("broker", names=LOOPBACK, lifetime=timedelta(hours=-1))
     with refused("is not trusted: certificate has expired"):
-        await principal(world.dial(world.trust).open(wire))
+        await principal_after_retries(world.dial(world.trust), wire)
 
 
 async def test_a_server_name_is_checked_in_place_of_the_host(world, wire):
@@ -95,13 +95,13 @@ async def test_a_server_name_is_checked_in_place_of_the_host(world, wire):
     assert await principal(stream) == "User:alice"
     assert (stream.received_bytes > 0) == (wire is WIRES["records"])
     with refused("not valid for 'other'"):
-        await principal(world.dial(replace(alice, server_name="other")).open(wire))
+        await principal_after_retries(world.dial(replace(alice, server_name="other")), wire)
 
 
 async def test_a_plaintext_client_is_told_that_tls_is_required(world, wire):
     await world.start(authentication="certificate,anonymous")
     with refused("requires TLS, and the client connected in plaintext"):
-        await principal(world.dial(None).open(wire))
+        await principal_after_retries(world.dial(None), wire)
     assert not world.callers
 
 
@@ -110,9 +110,9 @@ async def test_a_tls_client_never_falls_back_to_plaintext(world, wire):
         tls_mode="off", authentication="anonymous", broker_principals="", coordinator_principals=""
     )
     with refused("does not speak TLS"):
-        await principal(world.dial(world.trust).open(wire))
+        await principal_after_retries(world.dial(world.trust), wire)
     assert not world.callers
-    assert await principal(world.dial(None, client_id="old").open(wire)) == "User:ANONYMOUS"
+    assert await principal_after_retries(world.dial(None, client_id="old"), wire) == "User:ANONYMOUS"
     assert world.callers[0].client_id == "old"
 
 
@@ -150,12 +150,12 @@ async def test_new_files_are_used_without_dropping_anybody(world, wire, tmp_path
     certificate, key = successor.issue("broker", names=LOOPBACK)
 
     shutil.copy(certificate, world.certificate_file)
-    assert await principal(world.dial(alice).open(wire)) == "User:alice"
+    assert await principal_after_retries(world.dial(alice), wire) == "User:alice"
     assert "the previous TLS files stay in use" in caplog.text
 
     shutil.copy(key, world.key_file)
     shutil.copy(successor.ca_file, world.authority.ca_file)
-    assert await principal(world.dial(world.certified("bob", successor)).open(wire)) == "User:bob"
+    assert await principal_after_retries(world.dial(world.certified("bob", successor)), wire) == "User:bob"
     assert await principal(connected) == "User:alice"
 
 

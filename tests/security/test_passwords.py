@@ -30,8 +30,7 @@ async def test_a_wrong_password_is_refused_whatever_else_the_caller_has(world, w
         with refused(f"wrong password, or no user '{user}'"):
             await principal(stream)
     assert [each[:2] for each in world.refusals] == [("127.0.0.1", user)]
-    assert "was refused" in caplog.text
-    assert "hunter2" not in caplog.text
+    assert "hunter2" not in caplog.text + str(world.refusals)
 
 
 async def test_a_removed_user_is_cut_off_and_nobody_else(world, wire):

@@ -75,6 +75,15 @@ async def test_tls_1_2_is_the_oldest_version(world, wire):
         await connect(world, wire, context)
 
 
+async def test_the_grpc_server_behind_tls_serves_only_relayed_connections(world):
+    await world.start(tls_mode="prefer", authentication="certificate,anonymous")
+    await principal(world.dial(world.trust).open(WIRES["grpc"]))
+    inner = world.callers.pop().connection._inner._relay.inner_address
+    with refused("did not come on an open connection", Status.UNAVAILABLE):
+        await principal(world.dial(None, address=inner).open(WIRES["grpc"]))
+    assert not world.callers
+
+
 async def test_probes_need_neither_tls_nor_credentials(world):
     await world.start(tls_client_certificate="required")
     async with grpc.aio.insecure_channel(world.address, [("grpc.enable_http_proxy", 0)]) as channel:

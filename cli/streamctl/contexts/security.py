@@ -18,6 +18,7 @@ from streamctl.contexts.target import find_target
 from streamctl.interrupts import raising_on_signals
 from streamctl.invocation import Invocation
 from streamkeep.security import CREDENTIAL_OPTIONS, VARIABLES, ClientSecurity, options_in
+from streamkeep_common.security.credentials import read_secret
 
 _PASSWORDS = {"password", "password_file"}
 _IDENTITIES = {"user", "token", "token_file", "certificate_file"}
@@ -25,6 +26,7 @@ _IDENTITIES = {"user", "token", "token_file", "certificate_file"}
 
 def security_of(invocation: Invocation) -> ClientSecurity:
     """Asks once for a missing password, on a terminal. Raises UsageError."""
+    _read_pipes(invocation.security)
     stored, environment = find_target(invocation).security, options_in(os.environ)
     others = (stored, environment) if "context" in invocation.said else (environment, stored)
     options = _merged([invocation.security, *others])
@@ -41,6 +43,17 @@ def to_store(flags: Mapping[str, str]) -> dict[str, str]:
         if not path.is_file():
             raise click.UsageError(f"there is no file {path}")
     return {name: str(paths.get(name, value)) for name, value in flags.items()}
+
+
+def _read_pipes(flags: dict[str, str]) -> None:
+    """`--password-file <(command)` can be read only once, and the SDK reads a file at each login."""
+    for kind in ("password", "token"):
+        if (path := flags.get(f"{kind}_file")) and Path(path).is_fifo():
+            try:
+                with raising_on_signals():
+                    flags[kind] = read_secret(flags.pop(f"{kind}_file"), kind)
+            except ValueError as error:
+                raise click.UsageError(str(error)) from None
 
 
 def _merged(sources: Sequence[Mapping[str, str]]) -> dict[str, str]:

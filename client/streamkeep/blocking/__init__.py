@@ -40,6 +40,7 @@ from streamkeep.producer.delivery import RecordMetadata
 from streamkeep.producer.interceptors import ProducerInterceptor
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.record import ProducerRecord
+from streamkeep.security import Password, Tls, Token
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.image.access import Acl, Quota
 
@@ -56,6 +57,7 @@ __all__ = [
     "ConsumerMetrics",
     "Deliveries",
     "Delivery",
+    "Password",
     "Producer",
     "ProducerInterceptor",
     "ProducerMetrics",
@@ -64,6 +66,8 @@ __all__ = [
     "Record",
     "RecordMetadata",
     "StreamkeepError",
+    "Tls",
+    "Token",
     "TopicPartition",
     "Transaction",
     "errors",

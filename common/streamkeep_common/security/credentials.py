@@ -35,7 +35,7 @@ class Password:
 
     def read(self) -> str:
         """The current password. Raises ValueError if the file cannot be used."""
-        return self.password or _read_secret(self.file, "password")
+        return self.password or read_secret(self.file, "password")
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ class Token:
 
     async def read(self) -> str:
         """The current token. Raises ValueError if it is unusable, and whatever the function raises."""
-        found = self.token() if callable(self.token) else self.token or _read_secret(self.file, "token")
+        found = self.token() if callable(self.token) else self.token or read_secret(self.file, "token")
         return _checked_token(await found if inspect.isawaitable(found) else found)
 
 
@@ -65,7 +65,7 @@ Credentials = Password | Token
 
 def read_token_file(path: str) -> str:
     """Raises ValueError."""
-    return _checked_token(_read_secret(path, "token"))
+    return _checked_token(read_secret(path, "token"))
 
 
 def _checked_token(text: str) -> str:
@@ -74,7 +74,8 @@ def _checked_token(text: str) -> str:
     return text.strip()
 
 
-def _read_secret(path: str | os.PathLike[str] | None, kind: str) -> str:
+def read_secret(path: str | os.PathLike[str] | None, kind: str) -> str:
+    """The file's text without a final line break. Raises ValueError, which calls it a `kind` file."""
     assert path is not None, "checked on construction"
     try:
         with open(path, encoding="utf-8") as file:

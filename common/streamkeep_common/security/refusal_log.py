@@ -1,4 +1,4 @@
-"""Logs refusals so that a client that keeps trying cannot fill the log."""
+"""Logs why other servers refuse this one, without a line for each of its many attempts."""
 
 from __future__ import annotations
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import logging
 import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any
 
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
 from streamkeep_common.seams import (
@@ -28,13 +27,8 @@ from streamkeep_common.security.accounts import Accounts
 from streamkeep_common.security.authenticator import Authenticator
 from streamkeep_common.security.identity import Identity, RefusedError
 from streamkeep_common.security.passwords import LoginStream
-from streamkeep_common.security.refusal_log import RefusalLog
 from streamkeep_common.security.revocation import Revocations
 from streamkeep_common.settings.listeners import ListenerSettings
-
-MAX_AUDITED_NAME: Final = 255
-
-_logger = logging.getLogger(__name__)
 
 
 class SecuredListener:
@@ -45,7 +39,6 @@ class SecuredListener:
         self._accounts = accounts
         self._authenticator = Authenticator(settings, accounts, clock)
         self._revocations = Revocations(clock)
-        self._log = RefusalLog(_logger)
 
     @property
     def address(self) -> str:
@@ -126,8 +119,7 @@ class SecuredListener:
             raise RpcError(Status.UNAUTHENTICATED, str(error)) from None
 
     def _report(self, info: CallInfo, path: str, reason: str, user: str = "") -> None:
-        self._log.warn(f"a caller from {info.host} was refused: {reason}")
-        self._accounts.refused(info, path, user[:MAX_AUDITED_NAME], reason)
+        self._accounts.refused(info, path, user, reason)
 
 
 class _AuthenticatedStream:

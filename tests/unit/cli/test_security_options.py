@@ -1,5 +1,6 @@
 """Which TLS files and credentials a command uses."""
 
+import os
 import sys
 
 import click
@@ -81,6 +82,15 @@ def test_a_terminal_is_asked_once_and_never_during_completion(monkeypatch):
 def test_bad_options_are_named(line, complaint):
     result = streamctl(*line.split())
     assert result.exit_code and complaint in result.stderr
+
+
+def test_a_password_from_a_pipe_serves_every_login():
+    reading, writing = os.pipe()
+    os.write(writing, b"piped\n")
+    os.close(writing)
+    invocation = Invocation(security={"password_file": f"/dev/fd/{reading}"})
+    assert [security_of(invocation).credentials.read() for _ in range(2)] == ["piped"] * 2
+    os.close(reading)
 
 
 def test_a_wrong_value_in_the_file_does_not_mean_plaintext():

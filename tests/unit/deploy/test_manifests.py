@@ -13,6 +13,7 @@ from streamkeep_common.settings import BROKER_SETTINGS, COORDINATOR_SETTINGS
 from streamkeep_common.settings.table import environment_prefix
 from tests.unit.deploy.manifests import (
     COMPOSE,
+    K8S,
     OVERLAYS,
     Resource,
     environment,
@@ -86,7 +87,8 @@ def check_names(names: Iterable[str]) -> None:
         prefix = environment_prefix(table.scope)
         for name in names:
             if name.startswith(prefix):
-                assert table.from_variable(name.removeprefix(prefix)).removesuffix("_file") in table, name
+                setting = table.from_variable(name.removeprefix(prefix))
+                assert setting in table or setting.removesuffix("_file") in table, name
 
 
 def test_each_initial_member_has_a_service_of_its_own(resources: tuple[Resource, ...]) -> None:
@@ -99,6 +101,13 @@ def test_each_initial_member_has_a_service_of_its_own(resources: tuple[Resource,
     for number, member in enumerate(members, start=1):
         assert member == f"{number}@coordinator-{number}:7101"
         assert services[f"coordinator-{number}"]["publishNotReadyAddresses"]
+
+
+def test_cert_manager_issues_the_secrets_that_production_mounts() -> None:
+    certificates = of_kind(tuple(yaml.safe_load_all((K8S / "cert-manager.yaml").read_text())), "Certificate")
+    pods = [each["spec"]["template"]["spec"] for each in of_kind(rendered("production"), "StatefulSet")]
+    mounted = {each["secret"]["secretName"] for pod in pods for each in pod["volumes"] if "secret" in each}
+    assert mounted == {each["spec"]["secretName"] for each in certificates if not each["spec"].get("isCA")}
 
 
 def test_no_name_of_the_example_namespace_is_left_in_what_moves_with_it() -> None:

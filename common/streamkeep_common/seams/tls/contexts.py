@@ -41,20 +41,25 @@ class TlsContexts:
         self._files = files
         self._verify_clients = verify_clients
         self._stamps = self._current_stamps()
+        self._refused_stamps: list[object] = []
         self._loaded = self._load()
 
     def current(self) -> LoadedTls:
         """The last usable version: a certificate and its key are seldom replaced in the same instant."""
         stamps = self._current_stamps()
         if stamps != self._stamps:
-            self._stamps = stamps
-            try:
-                self._loaded = self._load()
-            except OSError as error:
-                _logger.warning("the previous TLS files stay in use: %s", error.strerror)
-            else:
-                _logger.info("changed TLS files were loaded")
+            self._reload(stamps)
         return self._loaded
+
+    def _reload(self, stamps: list[object]) -> None:
+        try:
+            self._loaded, self._stamps = self._load(), stamps
+        except OSError as error:
+            if stamps != self._refused_stamps:
+                self._refused_stamps = stamps
+                _logger.warning("the previous TLS files stay in use: %s", error.strerror)
+        else:
+            _logger.info("changed TLS files were loaded")
 
     def _current_stamps(self) -> list[object]:
         files = self._files

@@ -119,12 +119,20 @@ class TlsLayer(asyncio.BufferedProtocol):
 
     def _deliver(self) -> None:
         """Until TLS needs more bytes, which it says by SSLWantReadError."""
-        inner, read = self._inner, cast(Any, self._tls.read)  # given a buffer, it returns a count
         while not self._socket.is_closing():
-            if count := read(CHUNK_BYTES, inner.get_buffer(-1)):
-                inner.buffer_updated(count)
-            else:
-                self._socket.close()
+            self._fill(cast(memoryview, self._inner.get_buffer(-1)))
+
+    def _fill(self, buffer: memoryview) -> None:
+        """A read returns one TLS record of at most 16 KiB; the inner protocol gets many at a time."""
+        read, filled, size = cast(Any, self._tls.read), 0, len(buffer)  # given a buffer, it returns a count
+        try:
+            while filled < size and (count := read(size, buffer[filled:])):
+                filled += count
+        finally:
+            if filled:
+                self._inner.buffer_updated(filled)
+        if filled < size:  # the peer has sent close_notify
+            self._socket.close()
 
     def _flush(self) -> None:
         if self._outgoing.pending and not self._socket.is_closing():

@@ -39,8 +39,11 @@ spec:
       containers:
       - name: broker
         env: [{name: STREAMKEEP_BROKER_RACK_FILE, value: /zone/name}]
-        volumeMounts: [{name: zone, mountPath: /zone, readOnly: true}]
+        volumeMounts:
+        - {name: zone, mountPath: /zone, readOnly: true}
+        - {name: tls, mountPath: /tls, readOnly: true}
       volumes:
+      - {name: tls, secret: {secretName: broker-tls, defaultMode: 0440}}
       - {name: zone-reader, configMap: {name: zone-reader}}
       - {name: zone, emptyDir: {sizeLimit: 1Mi}}
       - name: api-access

@@ -1,4 +1,5 @@
-# Three coordinators and three brokers that survive the loss of any node or zone.
+# Three coordinators and three brokers that survive the loss of any node or zone, with TLS, authentication and ACLs.
+# The pods wait for their secrets, which ../../make-certificates.sh or ../../cert-manager.yaml makes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: streamkeep
@@ -13,6 +14,8 @@ patches:
 - path: coordinator.yaml
 - path: broker.yaml
 configMapGenerator:
+- {name: coordinator-settings, behavior: merge, envs: [coordinator-security.env]}
+- {name: broker-settings, behavior: merge, envs: [broker-security.env]}
 - name: zone-reader
   files: [read_zone.py]
 # The image, here for all containers.
