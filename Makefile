@@ -194,9 +194,9 @@ interop: setup
 
 .PHONY: security bench-tls
 
-# The contract suites of the network over TLS, and clusters of six: secured by rolling restarts, and outliving their certificates.
+# The contract suites of the network over TLS, and clusters of six: secured by rolling restarts, killed, and outliving their certificates.
 security: setup
-	SECURED=1 $(BIN)/pytest -q tests/security/test_rolling_restart.py tests/security/renewal_trial.py tests/sim/test_network_*_contract.py -k secured
+	SECURED=1 $(BIN)/pytest -q tests/security/test_rolling_restart.py tests/security/*_trial.py tests/sim/test_network_*_contract.py -k secured
 
 # Records a second with TLS, passwords and ACLs, beside plaintext. TMPDIR=/dev/shm takes the disk out of it.
 bench-tls: setup

@@ -8,7 +8,7 @@ from tests.kubernetes import certificates
 from tests.kubernetes.cluster import NAMESPACE, OwnKubernetes, say
 from tests.kubernetes.orderly import ORDERLY_S, apply
 
-ACCOUNT = f"User:system:serviceaccount:{NAMESPACE}:shop"
+ACCOUNT = f"User:oidc:system:serviceaccount:{NAMESPACE}:shop"
 
 
 def security(cluster, client):

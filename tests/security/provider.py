@@ -23,7 +23,12 @@ def now_s():
 class Provider:
     def __init__(self, folder):
         self.jwks_file = folder / "jwks.json"
-        self.settings = {"oidc_issuer": ISSUER, "oidc_audience": AUDIENCE, "oidc_jwks": str(self.jwks_file)}
+        self.settings = {
+            "oidc_issuer": ISSUER,
+            "oidc_audience": AUDIENCE,
+            "oidc_jwks": str(self.jwks_file),
+            "oidc_principal_prefix": "",
+        }
         self.is_down = False
         self.requests = []
         """The Authorization header of each."""

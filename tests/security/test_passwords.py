@@ -94,6 +94,17 @@ async def test_a_session_holds_only_as_it_was_issued(world, wire):
             await principal(world.dial(tls).open(replace(wire, headers=Headers(header))))
 
 
+async def test_the_challenge_for_an_unknown_user_has_the_form_of_a_real_one(world):
+    await world.start()
+    challenges = []
+    for user in ("alice", "nobody", "nobody"):
+        stream = world.dial(world.trust).open(methods.LOGIN)
+        await stream.send(LoginRequest(scram=f"n,,n={user},r=b"))
+        challenges.append((await stream.receive()).scram.split(",")[1:])
+    assert len({(len(salt), iterations) for salt, iterations in challenges}) == 1
+    assert challenges[1] == challenges[2]
+
+
 async def test_malformed_logins_are_refused(world):
     await world.start()
     channel = world.dial(world.trust)

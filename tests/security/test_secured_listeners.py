@@ -14,6 +14,8 @@ from streamkeep_common.record_network import RecordNetwork
 from streamkeep_common.seams import Status
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.seams.tls import accepting
+from streamkeep_common.seams.tls.pending import PendingConnections
+from streamkeep_common.security import secured_listener
 from streamkeep_common.security.scram import make_verifier
 from streamkeep_local.certificates import LOOPBACK, Authority
 from streamkeep_proto.v1.authentication_pb2 import LoginRequest
@@ -42,6 +44,29 @@ async def test_connections_that_do_not_authenticate_in_time_are_closed(world, mo
         with refused(None, Status.UNAVAILABLE):
             await half_a_login.receive()
     assert await asyncio.gather(*map(principal, admitted)) == ["User:alice"] * 2
+
+
+async def test_idle_connections_make_room_for_clients_that_authenticate(world, wire, monkeypatch):
+    monkeypatch.setattr(secured_listener, "MAX_PENDING", 3)
+    await world.start()
+    alice = world.certified("alice")
+    earlier = world.dial(alice).open(wire)
+    await principal(earlier)
+    idle = [await connect(world, wire, None) for _ in range(4)]
+    async with asyncio.timeout(accepting.AUTHENTICATION_S - 1):
+        assert await idle[0].read() == b""
+    assert await principal(world.dial(alice).open(wire)) == await principal(earlier) == "User:alice"
+
+
+def test_the_host_with_the_most_pending_connections_loses_its_oldest():
+    pending = PendingConnections(3)
+    assert [pending.add(name, name[0]) for name in ("a1", "b1", "b2", "b3", "c1")] == [
+        None,
+        None,
+        None,
+        "b1",
+        "b2",
+    ]
 
 
 async def test_a_large_message_is_not_read_before_authentication(world, monkeypatch):
@@ -141,6 +166,14 @@ async def test_settings_that_would_protect_less_than_they_seem_to_are_refused(wo
         ({"tls_mode": "off"}, "needs TLS"),
         ({"tls_mode": "prefer"}, "must include anonymous"),
         ({"tls_mode": "allow", "authentication": "certificate,anonymous"}, "calls servers in plaintext"),
+        (
+            {
+                "authentication": "certificate,anonymous",
+                "broker_principals": "",
+                "coordinator_principals": "",
+            },
+            "must name the servers",
+        ),
         ({"tls_ca_file": ""}, "need tls_ca_file"),
         ({"authentication": "scram"}, "must include certificate"),
         ({"broker_principals": ""}, "scram needs broker_principals"),

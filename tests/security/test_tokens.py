@@ -20,11 +20,12 @@ def opened(world, wire, token):
 
 async def test_a_service_account_token_names_the_caller(world, wire, tmp_path):
     world.provider.rotate("RS256")
-    await world.start(oidc_principal_prefix="k8s/")
+    del world.provider.settings["oidc_principal_prefix"]
+    await world.start()
     claims = {"aud": ["other", "streamkeep"], "kubernetes.io": {"namespace": "shop"}, "groups": "g" * 8000}
     (tmp_path / "token").write_text(world.provider.token("system:serviceaccount:shop:cart", **claims))
     channel = world.dial(world.trust, Token(file=tmp_path / "token"))
-    assert await principal(channel.open(wire)) == "User:k8s/system:serviceaccount:shop:cart"
+    assert await principal(channel.open(wire)) == "User:oidc:system:serviceaccount:shop:cart"
 
 
 async def test_bad_tokens_are_told_why(world, wire, tmp_path_factory, caplog):

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import resource
 import ssl
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
 from streamkeep_common.seams import (
@@ -22,6 +23,7 @@ from streamkeep_common.seams import (
 from streamkeep_common.seams.network import StreamHandler, UnaryHandler
 from streamkeep_common.seams.tls.accepting import ServerTls
 from streamkeep_common.seams.tls.contexts import TlsContexts
+from streamkeep_common.seams.tls.pending import PendingConnections
 from streamkeep_common.security import server_calls
 from streamkeep_common.security.accounts import Accounts
 from streamkeep_common.security.authenticator import Authenticator
@@ -29,6 +31,9 @@ from streamkeep_common.security.identity import Identity, RefusedError
 from streamkeep_common.security.passwords import LoginStream
 from streamkeep_common.security.revocation import Revocations
 from streamkeep_common.settings.listeners import ListenerSettings
+
+MAX_PENDING: Final = 2_048
+"""Connections of one listener that have not authenticated yet."""
 
 
 class SecuredListener:
@@ -62,7 +67,11 @@ class SecuredListener:
         if settings.tls_client_certificate == "required":
             verify = ssl.CERT_REQUIRED
         contexts = TlsContexts(settings.tls_files, verify)
-        return ServerTls(contexts, lambda peer, reason: self._report(CallInfo(peer), "", reason))
+        return ServerTls(
+            contexts,
+            PendingConnections(_pending_limit()),
+            lambda peer, reason: self._report(CallInfo(peer), "", reason),
+        )
 
     def _guard(self, service: Service) -> Service:
         """Unary methods are served as streams, which is the same on the wire: gRPC would otherwise read the
@@ -129,6 +138,12 @@ class _AuthenticatedStream:
         self.info = info
         self.receive = stream.receive
         self.send = stream.send
+
+
+def _pending_limit() -> int:
+    """Each takes up to four descriptors, and together they get a quarter of the process's."""
+    descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return min(MAX_PENDING, descriptors // 16)
 
 
 def _lift_limits(info: CallInfo) -> None:

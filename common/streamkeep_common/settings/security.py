@@ -129,8 +129,8 @@ SERVER_SECURITY: tuple[Entry, ...] = (
     (
         "oidc_principal_prefix",
         Text(),
-        "",
-        "Put before that name, to keep the provider's names apart from those of users and certificates.",
+        "oidc:",
+        "Put before that name. If it is empty, a token for `admin` has the principal of the user `admin`.",
     ),
     ("oidc_clock_skew_ms", duration(0, 600_000), "30000", "How far the provider's clock may be from ours."),
 )
@@ -157,7 +157,7 @@ class SecuritySettings:
     oidc_jwks_token_file: str = ""
     oidc_jwks_refresh_ms: int = 300_000
     oidc_principal_claim: str = "sub"
-    oidc_principal_prefix: str = ""
+    oidc_principal_prefix: str = "oidc:"
     oidc_clock_skew_ms: int = 30_000
 
     @property
@@ -236,7 +236,8 @@ def default_listener_faults(settings: SecuritySettings) -> Iterator[str]:
     """As `listener_faults`, for the listener on which servers call each other."""
     yield from listener_faults(settings)
     named = (settings.broker_principals, settings.coordinator_principals)
-    if settings.admits_any_server:
+    is_plainly_open = settings.serves_plaintext or settings.mechanisms == ["anonymous"]
+    if settings.admits_any_server and (is_plainly_open or settings.names_servers):
         return
     if "certificate" not in settings.mechanisms:
         yield "servers prove themselves by certificate here, so authentication must include certificate"

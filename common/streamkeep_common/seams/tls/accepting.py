@@ -16,6 +16,7 @@ from typing import Any, Final, cast
 from streamkeep_common.limits import KIB
 from streamkeep_common.seams.tls.contexts import TlsContexts
 from streamkeep_common.seams.tls.layer import TlsLayer
+from streamkeep_common.seams.tls.pending import PendingConnections
 
 AUTHENTICATION_S: Final = 10.0
 """A connection is closed after this unless a call on it has authenticated."""
@@ -35,6 +36,7 @@ class ServerTls:
     """What a listener needs for TLS. `on_refused` is given the peer and the reason of a failed handshake."""
 
     contexts: TlsContexts
+    pending: PendingConnections[AcceptedConnection]
     on_refused: Callable[[str, str], None]
 
     def accept(self, inner: asyncio.BufferedProtocol) -> AcceptedConnection:
@@ -49,6 +51,7 @@ class AcceptedConnection(TlsLayer):
         self.peer = ""
         self.is_tls = True
         self.certificate: bytes | None = None
+        self._pending = tls.pending
         self._on_refused = tls.on_refused
         self._first_bytes: bytes | None = b""
         """None once they have shown whether the client speaks TLS."""
@@ -63,7 +66,7 @@ class AcceptedConnection(TlsLayer):
     def admit(self) -> None:
         if self._allowance is not None:
             self._allowance = None
-            self._cancel_deadlines()
+            self._stop_waiting()
             self._regulate_reading()
 
     def on_close(self, callback: Callable[[], None]) -> None:
@@ -82,12 +85,14 @@ class AcceptedConnection(TlsLayer):
         self.peer = f"{peer[0]}:{peer[1]}" if peer else ""
         self._abort_unless_admitted(AUTHENTICATION_S)
         super().connection_made(transport)
+        if surplus := self._pending.add(self, self.peer.rpartition(":")[0]):
+            surplus.abort()
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return super().get_buffer(sizehint)[: self._allowance]
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._cancel_deadlines()
+        self._stop_waiting()
         super().connection_lost(exc)
         callbacks, self._on_close = self._on_close or [], None
         for callback in callbacks:
@@ -178,6 +183,7 @@ class AcceptedConnection(TlsLayer):
     def _abort_unless_admitted(self, delay_s: float) -> None:
         self._deadlines.append(asyncio.get_running_loop().call_later(delay_s, self.abort))
 
-    def _cancel_deadlines(self) -> None:
+    def _stop_waiting(self) -> None:
+        self._pending.discard(self)
         while self._deadlines:
             self._deadlines.pop().cancel()

@@ -1,0 +1,34 @@
+"""Bounds the number of connections that have not authenticated yet. Pure."""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+C = TypeVar("C")
+
+
+class PendingConnections(Generic[C]):
+    """Over the limit, the host with the most loses its oldest: refusing the newest would lock all out."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._hosts: dict[C, str] = {}
+        self._by_host: dict[str, dict[C, None]] = {}
+
+    def add(self, connection: C, host: str) -> C | None:
+        """Returns the one to close, if any."""
+        self._hosts[connection] = host
+        self._by_host.setdefault(host, {})[connection] = None
+        if len(self._hosts) <= self._limit:
+            return None
+        busiest = max(self._by_host.values(), key=len)
+        oldest = next(iter(busiest))
+        self.discard(oldest)
+        return oldest
+
+    def discard(self, connection: C) -> None:
+        host = self._hosts.pop(connection, None)
+        if host is not None:
+            del self._by_host[host][connection]
+            if not self._by_host[host]:
+                del self._by_host[host]
