@@ -11,7 +11,9 @@ from streamkeep_common.records import Codec
 
 ITEMS = st.one_of(st.none(), st.binary(max_size=40), st.binary(min_size=120, max_size=300))
 TIMESTAMPS = st.integers(0, MAX_TIMESTAMP_MS)
-HEADERS = st.lists(st.tuples(st.text(max_size=10), st.binary(max_size=20)), max_size=3)
+HEADERS = st.just([("shared", b"1")]) | st.lists(
+    st.tuples(st.text(max_size=10), st.binary(max_size=20)), max_size=3
+)
 
 
 @st.composite

@@ -68,7 +68,8 @@ def decode_batch(
 
 
 def _headers(entry: RecordHeaders, *, null_headers: bool) -> list[tuple[str, bytes]]:
-    pairs = list(zip(entry.names, entry.values, strict=True))
+    # Slicing a repeated field is faster than iterating over it.
+    pairs = list(zip(entry.names[:], entry.values[:], strict=True))
     for place in entry.null_values if null_headers else ():
         pairs[place] = (entry.names[place], None)  # type: ignore[assignment]  # only for who asked for it
     return pairs

@@ -152,8 +152,9 @@ def serialize_records(
             timestamp_deltas=deltas,
             null_keys=null_keys,
             null_values=null_values,
-            headers=_headers_column(headers) if headers else (),
         )
+        if headers:
+            _add_headers(rest, headers)
         pieces.append(rest.SerializeToString())
     size = sum(map(len, pieces))
     if size > MAX_RECORDS_BYTES:
@@ -184,14 +185,20 @@ def _serialize_pieces(name: str, column: Sequence[bytes | None]) -> list[bytes]:
     ]
 
 
-def _headers_column(headers: Mapping[int, Headers]) -> list[RecordHeaders]:
-    return [
-        RecordHeaders(
-            index=index,
-            names=[name for name, _ in headers[index]],
-            values=[value or b"" for _, value in headers[index]],
-            null_values=[place for place, (_, value) in enumerate(headers[index]) if value is None],
-        )
-        for index in sorted(headers)
-        if headers[index]
-    ]
+def _add_headers(records: Records, headers: Mapping[int, Headers]) -> None:
+    """Neighbours often have equal headers, and copying a message is much cheaper than building one."""
+    previous: Headers = ()
+    for index in sorted(headers):
+        if pairs := headers[index]:
+            if pairs != previous:
+                previous, entry = pairs, _headers_entry(pairs)
+            entry.index = index
+            records.headers.append(entry)
+
+
+def _headers_entry(pairs: Headers) -> RecordHeaders:
+    return RecordHeaders(
+        names=[name for name, _ in pairs],
+        values=[value or b"" for _, value in pairs],
+        null_values=[place for place, (_, value) in enumerate(pairs) if value is None],
+    )
