@@ -66,3 +66,9 @@ def test_check_creates_no_file(file):
     with writer_of(file, auto_create=True) as writer:
         writer.check()
     assert not file.path.exists()
+
+
+def test_nan_does_not_become_null(file):
+    file.sql("create table t (id int primary key, value real)")
+    with pytest.raises(Rejected, match="NaN"):
+        write(file, Record("t", b'{"value": "NaN"}', b"1"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import datetime
+import math
 from collections.abc import Sequence
 from decimal import Decimal
 from functools import partial
@@ -94,6 +95,13 @@ def _integer(value: bytes) -> int:
     return number
 
 
+def _float(value: bytes) -> float:
+    number = msgspec.convert(text_of(value), float, strict=False)
+    if math.isnan(number):
+        raise ValueError("the database cannot store NaN")  # SQLite would make it NULL.
+    return number
+
+
 def _untyped(value: bytes) -> object:
     if value.startswith((b'"', b"[", b"{")):
         return text_of(value)
@@ -109,7 +117,7 @@ _TEXT_IN_SQLITE: Sequence[tuple[type, type]] = (
 _CONVERTERS: Sequence[tuple[type, Converter]] = (
     (sa.Boolean, partial(_parsed, bool)),
     (sa.Integer, _integer),
-    (sa.Float, partial(_parsed, float)),
+    (sa.Float, _float),
     (sa.LargeBinary, binary_of),
     (sa.JSON, bytes.decode),
     (sa.types.NullType, _untyped),
