@@ -33,7 +33,16 @@ class Columns:
     `inputs` says which of the caller's records they are.
     """
 
-    __slots__ = ("_lengths", "headers", "inputs", "keys", "timestamps_ms", "total_bytes", "values")
+    __slots__ = (
+        "_header_sizes",
+        "_lengths",
+        "headers",
+        "inputs",
+        "keys",
+        "timestamps_ms",
+        "total_bytes",
+        "values",
+    )
 
     def __init__(
         self,
@@ -49,6 +58,7 @@ class Columns:
         self.timestamps_ms = timestamps_ms
         self.inputs = inputs
         self._lengths = [_lengths(column) for column in (values, keys) if column is not None]
+        self._header_sizes = _header_sizes(headers, len(values)) if headers else []
         self.total_bytes = self.size(0, len(values))
 
     def __len__(self) -> int:
@@ -59,9 +69,7 @@ class Columns:
         size = 0
         for lengths in self._lengths:
             size += sum(lengths[start:stop]) + ENTRY_OVERHEAD_BYTES * (stop - start)
-        if self.headers:
-            size += sum(headers_size(self.headers[i]) for i in range(start, stop) if i in self.headers)
-        return size
+        return size + sum(self._header_sizes[start:stop])
 
     def fit(self, start: int, room: int, most: int) -> tuple[int, int]:
         """How many records from `start` on, `most` of them, fit into `room` bytes, about, and what they take;
@@ -151,7 +159,7 @@ def checked_columns(
     values = checked_column("value", values)
     keys = None if keys is None else checked_column("key", keys)
     times_ms = checked_timestamps(timestamps_ms)
-    pairs = {i: header_pairs(given) for i, given in enumerate(headers or ()) if given}
+    pairs = _checked_headers(headers or ())
     columns = Columns(values, keys, pairs, times_ms, range(len(values)) if inputs is None else inputs)
     if columns.total_bytes > max_record_bytes:
         for index, value in enumerate(values):
@@ -185,3 +193,23 @@ def _lengths(column: Sequence[bytes | None]) -> list[int]:
 
 def _pick(column: Sequence[T], indexes: list[int]) -> Sequence[T]:
     return itemgetter(*indexes)(column) if len(indexes) > 1 else [column[indexes[0]]]
+
+
+def _checked_headers(headers: Sequence[HeadersArgument | None]) -> dict[int, Headers]:
+    """Neighbours that share one object, such as the rows of a database transaction, are checked once."""
+    checked, previous = {}, None
+    for index, given in enumerate(headers):
+        if given:
+            if given is not previous:
+                previous, pairs = given, header_pairs(given)
+            checked[index] = pairs
+    return checked
+
+
+def _header_sizes(headers: Mapping[int, Headers], count: int) -> list[int]:
+    sizes, previous = [0] * count, None
+    for index, pairs in headers.items():
+        if pairs is not previous:
+            previous, size = pairs, headers_size(pairs)
+        sizes[index] = size
+    return sizes
