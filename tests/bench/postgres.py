@@ -15,7 +15,7 @@ from streamkeep.testing import Cluster
 from tests.connectors.connector_process import ConnectorProcess
 from tests.connectors.postgres_server import PostgresServer
 
-ROWS = 300_000
+ROWS = 200_000
 TOPIC = "bench.public.orders"
 ORDERS = (
     "create table orders (id bigserial primary key, customer int, total numeric, note text, at timestamptz)"

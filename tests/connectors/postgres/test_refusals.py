@@ -67,6 +67,8 @@ async def test_the_printed_sql_grants_all_that_is_missing(capture, db, publicati
     ],
 )
 async def test_a_given_publication_must_have_all_changes(capture, definition, complaint):
+    if complaint == "filters" and int(capture.db.value("show server_version_num")) < 150_000:
+        pytest.skip("publications have filters from PostgreSQL 15")
     capture.config["publication"] = "given"
     with pytest.raises(Refused, match=complaint):
         await capture.run(f"create publication given {definition}")

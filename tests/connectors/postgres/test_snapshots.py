@@ -125,6 +125,16 @@ async def test_records_of_other_writers_get_no_tombstone(capture):
     assert [record.key for record in capture.records() if record.value is None] == [b"1"]
 
 
+async def test_tables_routed_to_one_topic_lose_only_their_own_rows(capture):
+    capture.config["tables"].append("other")
+    capture.definition["transform"] = [
+        {"type": "route", "pattern": ".+", "topic": f"{capture.name}.public.all"}
+    ]
+    await capture.run(fill(2, 3), OTHER)
+    await capture.run("truncate items")
+    assert capture.history("all") == "r2 r3 r1 d2 d3"
+
+
 async def test_a_table_rewritten_after_the_snapshot_is_not_taken_for_empty(capture, db):
     capture.config["tables"].append("other")
     db.sql(fill(1, 1), OTHER)

@@ -10,6 +10,7 @@ import msgspec
 
 from streamkeep.connect import Record
 from streamkeep.connect.connectors.postgres.events import Event, Layout
+from streamkeep.connect.connectors.postgres.offset import Table
 from streamkeep.connect.connectors.postgres.pgoutput import format_lsn
 from streamkeep_common.seams import Clock
 
@@ -22,8 +23,6 @@ _json = msgspec.json.Encoder().encode
 
 class Format(ABC):
     def __init__(self, connector: str, database: str, clock: Clock) -> None:
-        self.signature = ("connector", connector.encode())
-        """The header by which the connector knows its own records."""
         self._connector = connector
         self._database = database
         self._clock = clock
@@ -34,12 +33,16 @@ class Format(ABC):
     @abstractmethod
     def _values(self, event: Event, before: object, after: Values | None) -> Iterable[bytes | None]: ...
 
+    def signature(self, table: Table) -> tuple[str, bytes]:
+        """The header that tells a table's records from others in the same topic."""
+        return "source", f"{self._connector}/{table.schema}.{table.name}".encode()
+
     def records(self, events: Iterable[Event]) -> Iterator[Record]:
         previous = None
         for event in events:
             layout, transaction = event.layout, event.transaction
-            if previous is None or previous.transaction is not transaction or previous.op != event.op:
-                previous, headers = event, self._headers(event)
+            if (kind := (layout, transaction, event.op)) != previous:
+                previous, headers = kind, self._headers(event)
             before = layout.values(event.old) if event.old else {}
             after = layout.values(event.new) if event.new else {}
             if event.fetched:
@@ -63,7 +66,7 @@ class Format(ABC):
             ("xid", b"%d" % transaction.xid),
             ("committed_ms", b"%d" % transaction.committed_ms),
             ("snapshot", b"true" if transaction.xid == SNAPSHOT_XID else b"false"),
-            self.signature,
+            self.signature(event.layout.table),
         )
 
 

@@ -144,7 +144,7 @@ class Reader:
             for table in self._reconcile(await describe_tables(snapshot.database, self._installation.names)):
                 self._context.details["phase"] = f"copying {table.schema}.{table.name}"
                 await snapshot.lock(table)
-                async with aclosing(sweep(self._context.client, snapshot, table, self._format)) as deletions:
+                async with aclosing(sweep(self._context, snapshot, table, self._format)) as deletions:
                     async for records in deletions:
                         yield self._batch(records)
                 async for batch in self._copy(snapshot, table):

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing
 
 from streamkeep.client import Client
-from streamkeep.connect import Record
+from streamkeep.connect import Context, Record
 from streamkeep.connect.connectors.postgres.formats import Format
 from streamkeep.connect.connectors.postgres.offset import Table
 from streamkeep.connect.connectors.postgres.snapshot import Snapshot
@@ -18,13 +18,13 @@ _PAGE_KEYS = 2000
 
 
 async def sweep(
-    client: Client, snapshot: Snapshot, table: Table, output: Format
+    context: Context, snapshot: Snapshot, table: Table, output: Format
 ) -> AsyncGenerator[list[Record]]:
     """Deletions for those rows. All earlier records of the connector must be committed."""
     # A database without a name spills to a temporary file, so the keys need not fit in memory.
     with closing(sqlite3.connect("")) as keys:
         keys.execute("create table keys (key blob primary key, is_live) without rowid")
-        await _load_topic(keys, client, table.topic, output.signature)
+        await _load_topic(keys, context.client, context.routed(table.topic), output.signature(table))
         if not keys.total_changes:
             return
         layout = await snapshot.key_layout(table)
@@ -39,7 +39,7 @@ async def sweep(
 async def _load_topic(
     keys: sqlite3.Connection, client: Client, topic: str, signature: tuple[str, bytes]
 ) -> None:
-    """A key whose last record is another writer's is not this connector's to delete."""
+    """A key whose last record is from another table or writer must not be deleted."""
     # The last stable offset could lie before the connector's own records.
     async with Consumer(client, isolation="read_uncommitted") as consumer:
         try:
