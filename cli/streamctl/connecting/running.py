@@ -18,7 +18,7 @@ from streamkeep.connect.control.topics import topic_exists
 from streamkeep.connect.policy import Policy
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.tasks.progress import error_text
-from streamkeep.connect.workers.child import LOG_FORMAT
+from streamkeep.connect.workers.child import prepare_process
 from streamkeep.connect.workers.connection import Connection
 from streamkeep.connect.workers.standalone import Standalone, check_runtime
 from streamkeep.connect.workers.worker import run_worker
@@ -65,7 +65,7 @@ def worker(invocation: Invocation, policy: Policy, session_timeout_s: float) -> 
 
 def _prepare(invocation: Invocation) -> Connection:
     ask(invocation, lambda cluster: cluster.admin.describe_cluster())  # Says at once if there is no cluster.
-    logging.basicConfig(level=logging.WARNING, format=LOG_FORMAT)
+    prepare_process(logging.WARNING)
     if not invocation.debug:
         logging.getLogger("streamkeep.connect").setLevel(logging.INFO)
     return Connection(find_target(invocation).bootstrap, security_of(invocation).options())

@@ -6,6 +6,7 @@ A thread talks to the worker, so that a connector that blocks the event loop is 
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import select
@@ -26,7 +27,7 @@ from streamkeep_common.seams.tasks import start_task
 
 _logger = logging.getLogger(__name__)
 
-LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
+_LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
 _ORPHAN_STOP_S = 1.0
 
 
@@ -74,6 +75,14 @@ def _kill_own_group() -> None:
     os.killpg(os.getpid(), signal.SIGKILL)
 
 
+def prepare_process(log_level: int) -> None:
+    """For every process that runs tasks."""
+    logging.basicConfig(level=log_level, format=_LOG_FORMAT)
+    # Records are many and have no cycles. At the default threshold, each batch is scanned over and over.
+    gc.freeze()
+    gc.set_threshold(50_000)
+
+
 def main() -> None:
     with open(os.dup(0), "rb", buffering=0) as commands, open(os.dup(1), "wb") as replies:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
@@ -83,7 +92,7 @@ def main() -> None:
             return
         launch = msgspec.json.decode(line, type=Launch)
         sys.path[:], sys.stdout = launch.import_path, sys.stderr
-        logging.basicConfig(level=launch.log_level, format=LOG_FORMAT)
+        prepare_process(launch.log_level)
         child = Child(commands, replies, launch)
         asyncio.run(child.run())
         if child.is_orphaned:
