@@ -82,6 +82,7 @@ def test_ctrl_c_ends_a_cluster_in_the_foreground(bare: Streamctl) -> None:
     dev = bare.start(*START, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
     assert dev.stderr is not None and dev.stdout is not None
     assert b"ready" in dev.stderr.readline()
+    assert b"plaintext" in dev.stderr.readline()
     pids = [process["pid"] for process in bare("dev", "status", "-o", "json").json]
     dev.send_signal(signal.SIGINT)
     dev.communicate(timeout=TIMEOUT_S)
