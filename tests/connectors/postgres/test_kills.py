@@ -95,6 +95,9 @@ async def test_each_change_is_there_once_and_in_order(db, tmp_path):
     clock = asyncio.get_running_loop().time
     with Cluster(brokers=3, processes=True) as cluster:
         capture = Capture(cluster, db)
+        # Not compacted, as the connector would make them: every change has to stay to be counted.
+        for table in ("counters", "flags"):
+            cluster.create_topic(f"{capture.name}.public.{table}", replication_factor=3)
         with ConnectorProcess(
             tmp_path, cluster.bootstrap, capture.name, dsn=db.url, tables=["flags", "counters"]
         ) as task:
