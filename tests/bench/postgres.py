@@ -42,7 +42,7 @@ async def snapshot_rate(consumer):
 
 
 async def stream_rate(db, consumer, per_transaction):
-    """From the first insert to the last row consumed. Waiting for each fsync, the writer would set the pace."""
+    """From the first insert to the last row consumed. The writer's fsyncs must not set the pace."""
     statements = ["set synchronous_commit = off", *inserts(per_transaction)]
     began_s = perf_counter()
     await asyncio.gather(asyncio.to_thread(db.sql, *statements), receive(consumer, ROWS))
