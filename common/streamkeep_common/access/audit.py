@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import islice
 
-from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from streamkeep_common.access.audit_file import AuditFile
@@ -114,6 +113,8 @@ def _call_fields(info: CallInfo, path: str) -> dict[str, str]:
 
 
 def _request_fields(request: Message) -> Mapping[str, object]:
+    from google.protobuf.json_format import MessageToDict  # a server without security saves its memory
+
     if isinstance(request, AlterUserRequest):  # Its verifier is a secret.
         change = "create" if request.create else "set-password" if request.user.salt else "delete"
         return {

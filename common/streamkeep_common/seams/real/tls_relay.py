@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import secrets
+import os
 import socket
 from typing import Final, cast
 
@@ -147,7 +147,7 @@ class _Grpc(asyncio.Protocol):
 
 
 def _random_address() -> str:
-    return f"{_SCHEME}streamkeep-{secrets.token_hex(16)}"
+    return f"{_SCHEME}streamkeep-{os.urandom(16).hex()}"
 
 
 def _socket_name(address: str) -> str:
