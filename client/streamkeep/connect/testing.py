@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
+import gc
 import types
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Mapping
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
 from streamkeep.client import Client
 from streamkeep.connect.control.log import open_control
@@ -85,24 +87,30 @@ async def delete(bootstrap: str, definition: Mapping[str, object]) -> None:
 async def kill_at_every_await(
     bootstrap: str, scenario: Callable[[], AbstractAsyncContextManager[Mapping[str, object]]]
 ) -> int:
-    """In round n, kill the task when its n-th wait ends, then run the connector to its end. Stops with the
-    first round that is not killed, and returns the number of kills.
+    """In each round, kill the task at the end of the first wait at which it has not been killed yet, then
+    run the connector to its end. Stops when a round has no such wait, and returns the number of kills.
+    A wait is known by its call stack and by how often the round has been there, so none is skipped if rounds
+    differ in the number or order of their other waits.
 
     `scenario` prepares fresh input, yields a definition with a fresh name, and then asserts the outcome.
     A killed task loses its connection first, so it can neither commit, abort nor leave its group. It is then
     cancelled to free its resources: unlike after SIGKILL, the connector's `finally` blocks run.
     """
+    killed_at: set[_Wait] = set()
     async with AsyncExitStack() as leftovers:
-        for kills in itertools.count():
+        while True:
+            killer = _Killer(killed_at, leftovers)
             try:
                 async with scenario() as definition:
-                    if not await _Killer(kills, leftovers).run(bootstrap, definition):
+                    await killer.run(bootstrap, definition)
+                    if killer.wait is None:
                         break
+                    killed_at.add(killer.wait)
                     await run_once(bootstrap, definition)
             except Exception as error:
-                error.add_note(f"in the round with a kill at await {kills + 1}")
+                error.add_note(f"in the round with a kill at {killer.wait or 'no await'}")
                 raise
-    return kills
+    return len(killed_at)
 
 
 async def _task(
@@ -115,18 +123,44 @@ async def _task(
     return Task(Runtime(client, job, spawn))
 
 
-class _Killer:
-    """Steps a task's coroutines, and freezes them all after a number of waits."""
+class _Wait(NamedTuple):
+    stack: tuple[tuple[str, int], ...]
+    visit: int
 
-    def __init__(self, waits: int, leftovers: AsyncExitStack) -> None:
+    def __str__(self) -> str:
+        calls = " > ".join(f"{Path(file).name}:{line}" for file, line in self.stack)
+        return f"visit {self.visit} of {calls}"
+
+
+def _stack_of(waiting: object) -> Iterator[tuple[str, int]]:
+    """The files and lines at which a coroutine and all that it awaits are suspended."""
+    while waiting is not None:
+        if isinstance(waiting, types.CoroutineType):
+            frame, waiting = waiting.cr_frame, waiting.cr_await
+        elif isinstance(waiting, types.AsyncGeneratorType):
+            frame, waiting = waiting.ag_frame, waiting.ag_await
+        else:
+            # `async for` awaits a wrapper, which shows its generator only to the garbage collector.
+            held = gc.get_referents(waiting)
+            frame, waiting = None, next((x for x in held if isinstance(x, types.AsyncGeneratorType)), None)
+        if frame is not None:
+            yield frame.f_code.co_filename, frame.f_lineno
+
+
+class _Killer:
+    """Steps a task's coroutines, and freezes them all at the first wait that is not among `spared`."""
+
+    def __init__(self, spared: set[_Wait], leftovers: AsyncExitStack) -> None:
+        self.wait: _Wait | None = None
+        """Where it has killed the task."""
+        self._spared = spared
         self._leftovers = leftovers
-        self._waits_left = waits
+        self._visits: Counter[tuple[tuple[str, int], ...]] = Counter()
         self._tasks: list[asyncio.Task[None]] = []
         self._halted = asyncio.Event()
         self._is_unwinding = False
 
-    async def run(self, bootstrap: str, definition: Mapping[str, object]) -> bool:
-        """Whether the task was killed."""
+    async def run(self, bootstrap: str, definition: Mapping[str, object]) -> None:
         try:
             async with Client(bootstrap) as client:
                 task = await _task(client, definition, once=True, spawn=self._spawn)
@@ -135,7 +169,6 @@ class _Killer:
                 await self._halted.wait()
                 if main.done():
                     main.result()
-                return not main.done()
         finally:
             self._is_unwinding = True
             # Without a connection, aborting and leaving the group end only by their timeouts.
@@ -164,9 +197,15 @@ class _Killer:
                 error = yield awaited
             except (Exception, asyncio.CancelledError) as thrown:
                 error = thrown
-            self._waits_left -= 1
-            while self._waits_left < 0 and not self._is_unwinding:
+            if self.wait is None and not self._is_unwinding:
+                self._visit(tuple(_stack_of(work)))
+            while self.wait is not None and not self._is_unwinding:
                 self._halted.set()
                 error = asyncio.CancelledError()
                 with suppress(asyncio.CancelledError):
                     yield from asyncio.get_running_loop().create_future()
+
+    def _visit(self, stack: tuple[tuple[str, int], ...]) -> None:
+        self._visits[stack] += 1
+        if (wait := _Wait(stack, self._visits[stack])) not in self._spared:
+            self.wait = wait

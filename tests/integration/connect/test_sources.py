@@ -38,6 +38,31 @@ async def test_a_source_killed_at_every_await_writes_each_record_once(cluster, d
     assert await kill_at_every_await(cluster.bootstrap, scenario) > 10
 
 
+async def test_each_await_gets_its_kill_though_rounds_differ_in_their_other_waits(cluster, define):
+    rounds, unfinished = [], set()
+
+    @dataclass
+    class Uneven(Source):
+        async def read(self, part, offset):
+            for _ in range(3 if len(rounds) % 2 else 0):
+                await asyncio.sleep(0)
+            for step in range(6):
+                rounds[-1].append(step)
+                await asyncio.sleep(0)
+                rounds[-1].pop()
+            return
+            yield
+
+    @asynccontextmanager
+    async def scenario():
+        rounds.append([])
+        yield define(Uneven)
+        unfinished.update(rounds[-1])
+
+    await kill_at_every_await(cluster.bootstrap, scenario)
+    assert unfinished == set(range(6))
+
+
 async def test_parts_have_their_own_offsets_until_the_connector_is_deleted(cluster, define, numbers):
     definition = define(Counter, {"topic": "parts", "count": 1, "names": ["a", "a/b", "ü\n" * 200]})
     await run_once(cluster.bootstrap, definition)
