@@ -1,6 +1,7 @@
 """Limits before authentication, calls between servers, and the settings of listeners."""
 
 import asyncio
+import socket
 import ssl
 
 import grpc.aio
@@ -22,12 +23,16 @@ from streamkeep_proto.v1.authentication_pb2 import LoginRequest
 from tests.security.world import BETWEEN_SERVERS, PASSWORD, WIRES, principal, refused
 
 
-async def connect(world, wire, context):
+async def port_of(world, wire):
     address = world.address
     if wire is WIRES["records"]:
         address = (await RecordNetwork(GrpcNetwork()).find(address)).address
-    reader, writer = await asyncio.open_connection(*address.split(":"), ssl=context)
-    world.callback(writer.transport.abort)
+    return tuple(address.split(":"))
+
+
+async def connect(world, wire, context):
+    reader, writer = await asyncio.open_connection(*await port_of(world, wire), ssl=context)
+    world.callback(lambda kept: kept.transport.abort(), writer)  # a writer that is collected closes itself
     return reader
 
 
@@ -44,6 +49,34 @@ async def test_connections_that_do_not_authenticate_in_time_are_closed(world, mo
         with refused(None, Status.UNAVAILABLE):
             await half_a_login.receive()
     assert await asyncio.gather(*map(principal, admitted)) == ["User:alice"] * 2
+
+
+@pytest.mark.parametrize("closing", ["client", "server"])
+async def test_tls_ends_with_close_notify(world, wire, closing, monkeypatch):
+    await world.start()
+    host, port = await port_of(world, wire)
+    context = ssl.create_default_context(cafile=world.authority.ca_file)
+    context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
+    deadlines = []
+    monkeypatch.setattr(
+        accepting.AcceptedConnection,
+        "_close_unless_admitted",
+        lambda self, _: deadlines.append(self._shut_down),
+    )
+    loop = asyncio.get_running_loop()
+
+    def talk():
+        plain = socket.create_connection((host, port), timeout=30)
+        with context.wrap_socket(plain, server_hostname=host, suppress_ragged_eofs=False) as tls:
+            assert tls.recv(4_096), "the greeting"
+            if closing == "client":
+                tls.unwrap()
+                return
+            loop.call_soon_threadsafe(deadlines[-1])
+            while tls.recv(4_096):
+                pass
+
+    await asyncio.to_thread(talk)
 
 
 async def test_idle_connections_make_room_for_clients_that_authenticate(world, wire, monkeypatch):

@@ -76,14 +76,14 @@ class AcceptedConnection(TlsLayer):
             self._on_close.append(callback)
 
     def close(self) -> None:
-        asyncio.get_running_loop().call_later(LINGER_S, self.abort)
+        asyncio.get_running_loop().call_later(LINGER_S, self._shut_down)
 
     # --- the socket's protocol ---
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         peer = transport.get_extra_info("peername")  # None if it has gone already
         self.peer = f"{peer[0]}:{peer[1]}" if peer else ""
-        self._abort_unless_admitted(AUTHENTICATION_S)
+        self._close_unless_admitted(AUTHENTICATION_S)
         super().connection_made(transport)
         if surplus := self._pending.add(self, self.peer.rpartition(":")[0]):
             surplus.abort()
@@ -120,9 +120,6 @@ class AcceptedConnection(TlsLayer):
     def abort(self) -> None:
         if self._on_close is not None:
             super().abort()
-
-    def close_when_sent(self) -> None:
-        self._socket.close()
 
     # --- receiving ---
 
@@ -163,13 +160,25 @@ class AcceptedConnection(TlsLayer):
         reason = getattr(error, "verify_message", None) or str(error.reason).replace("_", " ").lower()
         self._on_refused(self.peer, f"TLS failed: {reason}")
 
+    # --- closing ---
+
+    def _notify_close(self) -> None:
+        if self.is_tls:
+            super()._notify_close()
+
+    def _shut_down(self) -> None:
+        """A client that does not read cannot keep the connection open."""
+        if self._on_close is not None:
+            self.close_when_sent()
+            asyncio.get_running_loop().call_later(LINGER_S, self.abort)
+
     # --- limits ---
 
     def _charge(self, count: int) -> None:
         if self._allowance is not None:
             self._allowance -= count
             if self._allowance == 0:
-                self._abort_unless_admitted(OVER_LIMIT_S)
+                self._close_unless_admitted(OVER_LIMIT_S)
                 self._regulate_reading()
 
     def _regulate_reading(self) -> None:
@@ -180,8 +189,8 @@ class AcceptedConnection(TlsLayer):
         else:
             self._socket.resume_reading()
 
-    def _abort_unless_admitted(self, delay_s: float) -> None:
-        self._deadlines.append(asyncio.get_running_loop().call_later(delay_s, self.abort))
+    def _close_unless_admitted(self, delay_s: float) -> None:
+        self._deadlines.append(asyncio.get_running_loop().call_later(delay_s, self._shut_down))
 
     def _stop_waiting(self) -> None:
         self._pending.discard(self)

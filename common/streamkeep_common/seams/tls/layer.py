@@ -11,6 +11,7 @@ import socket
 import ssl
 import threading
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final, cast
 
 from streamkeep_common.limits import KIB
@@ -22,8 +23,9 @@ CHUNK_BYTES: Final = 256 * KIB
 class _Scratch(threading.local):
     """Received bytes are passed on at once, so all connections of an event loop can share one buffer."""
 
-    def __init__(self) -> None:
-        self.buffer = memoryview(bytearray(CHUNK_BYTES))
+    @cached_property
+    def buffer(self) -> memoryview:
+        return memoryview(bytearray(CHUNK_BYTES))
 
 
 _scratch = _Scratch()
@@ -89,8 +91,14 @@ class TlsLayer(asyncio.BufferedProtocol):
         self._socket.resume_reading()
 
     def abort(self) -> None:
-        """Both wires mark their own ends, so neither needs TLS's close_notify to detect truncation."""
+        """Without close_notify: both wires mark their own ends, so neither needs it to detect truncation."""
         self._socket.abort()
+
+    def close_when_sent(self) -> None:
+        """With close_notify, whose absence other TLS libraries report as an error."""
+        if self._early_writes is None and not self.is_closing():
+            self._notify_close()
+        self._socket.close()
 
     # --- TLS ---
 
@@ -132,7 +140,12 @@ class TlsLayer(asyncio.BufferedProtocol):
             if filled:
                 self._inner.buffer_updated(filled)
         if filled < size:  # the peer has sent close_notify
-            self._socket.close()
+            self.close_when_sent()
+
+    def _notify_close(self) -> None:
+        with suppress(ssl.SSLError):  # it goes on to read the peer's close_notify, which is not waited for
+            self._tls.unwrap()
+        self._flush()
 
     def _flush(self) -> None:
         if self._outgoing.pending and not self._socket.is_closing():
