@@ -162,3 +162,29 @@ async def test_a_file_that_returns_to_an_earlier_content_is_read_again(known):
     assert await known.read() == [3]
     known.write("a.jsonl", "1\n2\n")
     assert await known.read() == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "rows", "error"),
+    [
+        ("a.csv", "a,b\nx,1\nTotal,1\n", 1, "row of totals"),
+        ("a.csv", "a,b\r\nx,1\r\nSumme:,1\r\n,\r\n\r\n", 1, "row of totals"),
+        ("a.jsonl", '[{"a":1},{"a":2}]\n', 0, "one JSON document"),
+        ("a.jsonl", '\n[{"a":1},{"a":2}]\n\n', 0, "one JSON document"),
+    ],
+)
+async def test_a_fresh_file_is_judged_as_a_settled_one_is(inbox, *, name, content, rows, error):
+    inbox.write(name, content)
+    assert (len(await inbox.read(**UNSETTLED)), inbox.errors) == (rows, [])
+    assert await inbox.read() == []
+    assert [error in each for each in inbox.errors] == [True]
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "more"), [("a.csv", "a,b\nTotal,1\n", "Shell,2\n"), ("a.jsonl", "[{}]\n", "[{}]\n")]
+)
+async def test_a_doubtful_last_row_is_read_when_another_follows(inbox, name, first, more):
+    inbox.write(name, first)
+    assert await inbox.read(**UNSETTLED) == []
+    inbox.append(name, more)
+    assert (len(await inbox.read(**UNSETTLED)), inbox.errors) == (2, [])

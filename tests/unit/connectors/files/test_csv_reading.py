@@ -140,8 +140,8 @@ async def test_null_values_apply_to_every_column(inbox):
     assert await inbox.read(null_values=("NA",)) == [{"a": 1, "b": None}, {"a": None, "b": None}]
 
 
-@pytest.mark.parametrize("key", ["a,b", ("a", "b")])
-async def test_a_key_of_several_fields_is_an_object(inbox, key):
+@pytest.mark.parametrize("key", ["a,b", ("a", "b"), "b,a"])
+async def test_a_key_of_several_fields_is_an_object_with_sorted_names(inbox, key):
     inbox.write("a.csv", "a,b,c\n1,x,y\n")
     await inbox.read(key=key)
     assert inbox.records[0].key == b'{"a":1,"b":"x"}'
@@ -153,6 +153,12 @@ async def test_records_have_key_time_file_and_line(inbox):
     first = inbox.records[0]
     assert (first.key.decode(), first.timestamp_ms) == ("Zoë", 1704153600000)
     assert dict(first.headers) == {"file": b"2024/a.csv", "line": b"2"}
+
+
+async def test_seconds_since_1970_are_not_taken_for_milliseconds(inbox):
+    inbox.write("a.csv", "at\n1704153600000\n1704153600\n")
+    assert await inbox.read(timestamp="at") == [{"at": 1704153600000}]
+    assert "line 3: '1704153600' looks like seconds" in inbox.errors[0]
 
 
 @pytest.mark.parametrize("settings", [{"key": "nmae"}, {"timestamp": "nmae"}, {"types": {"nmae": "text"}}])

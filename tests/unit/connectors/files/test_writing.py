@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 import pyarrow.parquet as pq
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from streamkeep.connect import Context, Partition, Range, Record, Rejected
@@ -69,6 +69,24 @@ async def test_a_parquet_column_holds_all_its_values(tmp_path, values, declared,
     assert pq.read_table(file)["v"].to_pylist() == [None, *expected]
 
 
+@given(st.integers(-(10**19), 10**19), st.integers(1, 19))
+@example(9999999999999999, 2)
+def test_an_inferred_column_keeps_every_digit(digits, scale):
+    number = Decimal(digits).scaleb(-scale)
+    layout, records = Layout((), {}, metadata=False, tabular=True), records_of([f'{{"v":{number}}}'.encode()])
+    data = parquet_file(map(layout.row, records), layout.arrange(records).columns, "none")
+    (stored,) = pq.read_table(io.BytesIO(data))["v"].to_pylist()
+    assert number in (
+        {Decimal(stored)} if isinstance(stored, str) else {Decimal(repr(stored)), Decimal(f"{stored:.17g}")}
+    )
+
+
+@pytest.mark.parametrize("text", ["0.30000000000000004", "0.10000000000000001", "19.90"])
+async def test_a_printed_double_stays_a_double(tmp_path, text):
+    (file,) = await write(tmp_path, [f'{{"v":{text}}}'.encode()], format="parquet")
+    assert pq.read_table(file)["v"].to_pylist() == [float(text)]
+
+
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=4)
 TYPES = ["text", "integer", "double", "boolean", "date", "timestamp", "json", "decimal(38,2)", "decimal(1,1)"]
 
@@ -101,6 +119,8 @@ def test_whatever_is_not_rejected_can_be_written(rows, declared):
         ({"v": "1.234"}, {"columns": {"v": "decimal(9,2)"}}, "does not fit"),
         ({"v": "x" * 300}, {"partition_by": ("v",)}, "too long"),
         ({"v": "soon"}, {"partition_by": ("day(v)",)}, "ISO 8601"),
+        ({"v": 1_704_153_600}, {"partition_by": ("day(v)",)}, "milliseconds"),
+        ({"v": 1_704_153_600}, {"columns": {"v": "timestamp"}}, "does not fit"),
         (dict.fromkeys(map(str, range(1001))), {}, "1000 columns"),
         pytest.param(b'{"v":' + b"[" * 300 + b"]" * 300 + b"}", {}, "nested", id="deep"),
     ],

@@ -11,6 +11,9 @@ import msgspec
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = timedelta(milliseconds=1)
 
+_LIKELY_SECONDS = range(10**8, 10**10)
+"""As seconds these are the years 1973 to 2286, and as milliseconds the first months of 1970."""
+
 _DECODER = msgspec.json.Decoder(float_hook=Decimal)
 encode = msgspec.json.Encoder(decimal_format="number").encode
 
@@ -36,11 +39,21 @@ def as_text(value: object) -> str:
     return value if isinstance(value, str) else encode(value).decode()
 
 
+def time_of_ms(timestamp_ms: int | None) -> datetime:
+    """Milliseconds since 1970 as a time in UTC."""
+    try:
+        return EPOCH + (timestamp_ms or 0) * MILLISECOND
+    except OverflowError:
+        raise ValueError("the timestamp is outside the years 1 to 9999") from None
+
+
 def as_time(value: object) -> datetime:
-    """ISO 8601 text (UTC unless it has an offset) or milliseconds since 1970, as a time in UTC."""
+    """A field of ISO 8601 text (UTC unless it has an offset) or milliseconds since 1970, in UTC."""
+    if type(value) is int and value in _LIKELY_SECONDS:
+        raise ValueError(f"{excerpt(value)} looks like seconds since 1970; give milliseconds or ISO 8601")
     try:
         if type(value) is int:
-            return EPOCH + value * MILLISECOND
+            return time_of_ms(value)
         time = datetime.fromisoformat(as_text(value))
         return time.astimezone(UTC) if time.tzinfo else time.replace(tzinfo=UTC)
     except (ValueError, OverflowError):
@@ -48,12 +61,13 @@ def as_time(value: object) -> datetime:
 
 
 def key_of(row: dict[str, Any], fields: tuple[str, ...]) -> bytes | None:
-    """A record key: the plain value of one field, or a JSON object of several."""
+    """A record key: the plain value of one field, or a JSON object of several. Its names are sorted, as
+    `streamkeep.streams` and the PostgreSQL source write keys, so that joined topics are partitioned alike."""
     for field in fields:
         if field not in row:
             raise ValueError(f"the key field {field!r} is not among {excerpt(', '.join(row))}")
     if len(fields) > 1:
-        return encode({field: row[field] for field in fields})
+        return encode({field: row[field] for field in sorted(fields)})
     return as_text(row[fields[0]]).encode() if fields and row[fields[0]] is not None else None
 
 

@@ -42,6 +42,8 @@ class CsvParser:
         ):
             fields.pop()
         data = [row for row in fields if not row.is_blank]
+        if not final and data and self._is_total(data[-1], table):
+            del fields[fields.index(data.pop()) :]  # it is data only if another row follows
         if not (self.table or data or final):
             return [], 0  # what looks like the header may turn out to be a title
         values, errors = self._convert(table, data, final=final)
@@ -96,7 +98,8 @@ class CsvParser:
             )
 
     def _is_total(self, row: Fields, table: Table) -> bool:
-        return bool(_TOTAL.fullmatch(row.cells[0])) and not self._options.types.keys() & {"*", table.names[0]}
+        is_declared = self._options.types.keys() & {"*", table.names[0]}
+        return bool(row.cells and _TOTAL.fullmatch(row.cells[0])) and not is_declared
 
 
 def _is_cut(row: Fields, table: Table, lines: int) -> bool:

@@ -18,7 +18,9 @@ class JsonLinesParser:
     def parse(self, lines: list[bytes], first_line: int, *, final: bool) -> tuple[list[Row], int]:
         """The rows, and the number of lines consumed."""
         rows = [row for number, line in enumerate(lines, first_line) if (row := self._row(number, line))]
-        if first_line == 1 and rows and _is_document(rows[0], alone=final and len(rows) == 1):
+        if first_line == 1 and rows and _is_document(rows[0], alone=len(rows) == 1):
+            if not final and len(rows) == 1:
+                return [], 0  # more lines may show that each is an array
             raise UnreadableError(
                 f"line {rows[0].line}: this is one JSON document, not one value per line; "
                 "convert it, for example with jq -c '.[]'"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+import sys
 from collections.abc import Callable
 from datetime import date
 from decimal import Context, Decimal, Inexact, InvalidOperation
@@ -25,8 +26,17 @@ def kind_of(value: Any) -> str:
     if type(value) is int:
         return "integer" if abs(value) <= 2**53 else _LONG if -(2**63) <= value < 2**63 else "text"
     if type(value) is Decimal:
-        return "double" if abs(value.adjusted()) < 308 and len(value.as_tuple().digits) <= 17 else "text"
+        return "double" if _fits_double(value) else "text"
     return _KINDS[type(value)]
+
+
+def _fits_double(number: Decimal) -> bool:
+    """Any 15 digits come back from a double. More do if a double was printed, shortest or with 17 digits."""
+    if abs(number.adjusted()) >= 308:
+        return False
+    if len(number.as_tuple().digits) <= sys.float_info.dig:
+        return True
+    return number in (Decimal(repr(double := float(number))), Decimal(f"{double:.17g}"))
 
 
 def common_type(kinds: set[str]) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from streamkeep.connect import Record, Rejected
-from streamkeep.connect.connectors.files.values import as_time, decode_object
+from streamkeep.connect.connectors.files.values import decode_object, time_of_ms
 from streamkeep.connect.connectors.files.writing.columns import (
     CONVERSION_ERRORS,
     common_type,
@@ -98,10 +98,7 @@ class Layout:
 
 
 def _metadata_of(record: Record) -> dict[str, Any]:
-    try:
-        timestamp = as_time(record.timestamp_ms).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-    except ValueError:
-        raise ValueError("the record's timestamp is after the year 9999") from None
+    timestamp = time_of_ms(record.timestamp_ms).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     key = None if record.key is None else record.key.decode(errors="backslashreplace")
     return dict(
         zip(_METADATA, (key, record.partition, record.offset, timestamp, record.value is None), strict=True)

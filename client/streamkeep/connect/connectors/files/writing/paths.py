@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import quote
 
 from streamkeep.connect import Range
-from streamkeep.connect.connectors.files.values import as_text, as_time
+from streamkeep.connect.connectors.files.values import as_text, as_time, time_of_ms
 
 _ISO_LENGTHS = {"year": 4, "month": 7, "day": 10, "hour": 13}
 _TIME_OF_FIELD = re.compile(r"(year|month|day|hour)\((.+)\)")
@@ -33,7 +33,7 @@ class Level:
         """`name=value`. A field named like a unit of time wins, or the folder would hide it from readers."""
         unit, value = self._unit, row.get(self._field)
         if unit is None and self._field in _ISO_LENGTHS and self._field not in row:
-            unit, value = self._field, timestamp_ms
+            return f"{self._name}={time_of_ms(timestamp_ms).isoformat()[: _ISO_LENGTHS[self._field]]}"
         if value is None:
             return f"{self._name}={_NULL}"
         try:
