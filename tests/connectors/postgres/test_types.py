@@ -1,9 +1,15 @@
 """Each type's JSON, the same from snapshot and stream, and back into a table through the sql sink."""
 
+import subprocess
+import tempfile
+from pathlib import Path
+
 import msgspec
 import pytest
 
 from streamkeep.connect.testing import run_once
+from tests.connectors.postgres.capture import Capture
+from tests.connectors.postgres_server import PostgresServer
 
 CASES = [
     ("numeric", "12345678901234567890.10", '"12345678901234567890.10"'),
@@ -43,6 +49,11 @@ ODD_DEFAULTS = [
 ]
 
 
+async def mirror(capture):
+    sink = {"name": f"{capture.name}-mirror", "connector": "sql", "topics": [f"{capture.name}.public.items"]}
+    await run_once(capture.cluster.bootstrap, sink | {"config": {"url": capture.db.url, "table": "mirror"}})
+
+
 @pytest.fixture
 async def captured(capture, db):
     values = ", ".join(f"'{text}'" for _, text, _ in CASES)
@@ -68,14 +79,35 @@ async def test_values_keep_every_digit_whatever_the_databases_defaults(captured)
 async def test_the_sql_sink_restores_them(captured, db, monkeypatch, copy_from_rows):
     monkeypatch.setattr("streamkeep.connect.connectors.sql.postgresql.COPY_FROM_ROWS", copy_from_rows)
     db.sql("create table mirror (like items including all)")
-    sink = {
-        "name": f"{captured.name}-mirror",
-        "connector": "sql",
-        "topics": [f"{captured.name}.public.items"],
-    }
-    await run_once(captured.cluster.bootstrap, sink | {"config": {"url": db.url, "table": "mirror"}})
-    original, mirror = (
+    await mirror(captured)
+    original, copy = (
         db.sql("set extra_float_digits = 3", f"select t::text from {table} t order by id")
         for table in ("items", "mirror")
     )
-    assert mirror == original
+    assert copy == original
+
+
+@pytest.fixture
+def german_db(monkeypatch):
+    if not Path("/usr/share/i18n/locales/de_DE").exists():
+        pytest.skip("the definitions of locales are not installed")
+    with tempfile.TemporaryDirectory() as locales:
+        Path(locales).chmod(0o755)
+        subprocess.run(["localedef", "-i", "de_DE", "-f", "ISO-8859-15", f"{locales}/de_DE"], check=True)
+        monkeypatch.setenv("LOCPATH", locales)
+        with PostgresServer(lc_monetary="de_DE") as server:
+            yield server.main
+
+
+async def test_money_keeps_its_amount_where_the_decimal_mark_is_a_comma(streamkeep_cluster, german_db):
+    capture = Capture(streamkeep_cluster, german_db)
+    await capture.run(
+        "create table items (id money primary key, more money[])",
+        "create table mirror (like items including all)",
+        "insert into items values (-1234.5, array[0.05::money])",
+    )
+    assert capture.values() == [{"id": "-1234.50", "more": ["0.05"]}]
+    await mirror(capture)
+    assert german_db.sql("select id::numeric::text, more[1]::numeric::text from mirror") == [
+        ("-1234.50", "0.05")
+    ]

@@ -56,6 +56,18 @@ async def test_records_that_do_not_fit_become_dead_letters_and_the_rest_is_writt
     assert b"no column 'colour'" in reasons[b"5"]
 
 
+@pytest.mark.parametrize("kind", ["date", "timestamp"])
+async def test_the_order_of_day_and_month_is_never_guessed(delivery, target, kind):
+    target.sql(f"create table items (id int primary key, day {kind})")
+    delivery.keep_dead_letters()
+    iso = "2024-02-01" if kind == "date" else "2024-02-01T00:00:00"
+    await delivery.run(
+        *enumerate({"day": day} for day in (iso, "01/02/2024", "01.02.2024", "01/02/03", "today"))
+    )
+    assert [row[0] for row in delivery.rows()] == [0]
+    assert len(delivery.dead_letters()) == 4
+
+
 async def test_without_dead_letters_nothing_is_skipped(delivery, target):
     target.sql(ITEMS)
     with pytest.raises(Exception, match="no column 'colour'"):

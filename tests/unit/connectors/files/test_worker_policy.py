@@ -6,6 +6,7 @@ from streamkeep.connect import Context, Refused
 from streamkeep.connect.connectors.files.sink import FilesSink
 from streamkeep.connect.connectors.files.source import FilesSource
 from streamkeep.connect.connectors.objects.sink import ObjectsSink
+from streamkeep.connect.connectors.sql.sink import Sql
 from streamkeep.connect.connectors.tap.source import TapSource
 from streamkeep.connect.policy import Policy
 
@@ -18,6 +19,8 @@ from streamkeep.connect.policy import Policy
         (FilesSink, {"path": "out"}, "--allow-files"),
         (ObjectsSink, {"url": "out"}, "--allow-files"),
         (ObjectsSink, {"url": "allowed", "options": {"service_account": "private.csv"}}, "--allow-files"),
+        (Sql, {"url": "sqlite:///out.db", "auto_create": True}, "--allow-files"),
+        (Sql, {"url": "sqlite:///file:allowed/a.db?uri=true", "auto_create": True}, "--allow-files"),
         (TapSource, {"command": "allowed/../tap"}, "--allow-code"),
         (TapSource, {"command": "allowed/tap", "environment": {"PYTHONPATH": "."}}, "--allow-env"),
         (TapSource, {"command": "allowed/tap", "catalog": "private.csv"}, "--allow-files"),

@@ -10,6 +10,7 @@ import sqlalchemy as sa
 
 from streamkeep.connect import Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.postgres.database import CONNECTION_DEFAULTS, LOGIN_REFUSED
+from streamkeep.connect.policy import Policy
 
 # A writer that was cut off must not keep the lock on its offset for ever.
 _SESSION_OPTIONS = "-c idle_in_transaction_session_timeout=30s -c lock_timeout=60s -c timezone=UTC"
@@ -17,7 +18,7 @@ _SESSION_OPTIONS = "-c idle_in_transaction_session_timeout=30s -c lock_timeout=6
 _ROW_SQLSTATES = ("22", "23", "44", "54", "P0001")
 
 
-def create_engine(text: str) -> sa.Engine:
+def create_engine(text: str, policy: Policy) -> sa.Engine:
     try:
         url = sa.make_url(text)
     except (sa.exc.ArgumentError, ValueError):
@@ -28,8 +29,11 @@ def create_engine(text: str) -> sa.Engine:
         options = f"{_SESSION_OPTIONS} {url.query.get('options', '')}"
         query = {**CONNECTION_DEFAULTS, **url.query, "options": options, "client_encoding": "utf8"}
         url = url.set(drivername="postgresql+psycopg", query=query)
-    if url.get_backend_name() == "sqlite" and url.database in (None, "", ":memory:"):
-        raise Refused("url names no file; write sqlite:///relative.db or sqlite:////absolute.db")
+    if url.get_backend_name() == "sqlite":
+        if not url.database or url.database == ":memory:":
+            raise Refused("url names no file; write sqlite:///relative.db or sqlite:////absolute.db")
+        # A `file:` URI has its own ways to name a path, so it needs the right to all files.
+        policy.checked_file("/" if "uri" in url.query else url.database)
     try:
         return sa.create_engine(url, hide_parameters=True, pool_pre_ping=True)
     except (ImportError, sa.exc.ArgumentError) as error:

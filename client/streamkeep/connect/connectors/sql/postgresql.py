@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import groupby
@@ -18,6 +19,8 @@ from streamkeep.connect.connectors.sql.rows import NULL, Column, Converter, Run,
 COPY_FROM_ROWS = 500
 """A shorter run is not worth a temporary table."""
 
+_ISO_DATE = re.compile(r"\d{4,}-\d\d-\d\d|\d{8}(T|$)|[-+]?infinity$", re.IGNORECASE)
+_MONEY_MARK = "select coalesce(substring(1.5::money::text from '1(.)5'), '.')"
 # A domain has the output function of its base type.
 _COLUMNS = """
 select attname, t.typoutput::text, e.typoutput::text, e.typdelim,
@@ -50,7 +53,7 @@ class PostgresDialect(Dialect):
     def describe(self, name: str) -> Table | None:
         found = self._cursor.execute(_COLUMNS, [self._qualified(name)]).fetchall()
         columns = {
-            column: Column(_converter(*kind), required, generated)
+            column: Column(self._converter_of(*kind), required, generated)
             for column, *kind, required, generated in found
         }
         return (
@@ -120,6 +123,20 @@ class PostgresDialect(Dialect):
         has_key = " and ".join(_equalities(table.key, table.key))
         return f"delete from {self._qualified(table.name)} where {has_key}"
 
+    def _converter_of(
+        self, output: str, element_output: str | None = None, delimiter: str = ","
+    ) -> Converter:
+        if output == "array_out":
+            return partial(_array, self._converter_of(element_output or "textout"), delimiter or ",")
+        if output == "byteaout":
+            return lambda value: "\\x" + binary_of(value).hex()
+        if output == "cash_out":  # Where `lc_monetary` has a decimal comma, the server skips a point.
+            (mark,) = self._texts(_MONEY_MARK)
+            return lambda value: text_of(value).replace(".", mark)
+        if output in ("date_out", "timestamp_out", "timestamptz_out"):
+            return _date
+        return bytes.decode if output in ("json_out", "jsonb_out") else text_of
+
     def _qualified(self, name: str) -> str:
         return f"{quote(self._schema)}.{quote(name)}" if self._schema else quote(name)
 
@@ -143,12 +160,11 @@ def _equalities(names: Sequence[str], parameters: Sequence[str]) -> list[str]:
     return [f"{quote(name)} = ${parameters.index(name) + 1}" for name in names]
 
 
-def _converter(output: str, element_output: str | None = None, delimiter: str = ",") -> Converter:
-    if output == "array_out":
-        return partial(_array, _converter(element_output or "textout"), delimiter or ",")
-    if output == "byteaout":
-        return lambda value: "\\x" + binary_of(value).hex()
-    return bytes.decode if output in ("json_out", "jsonb_out") else text_of
+def _date(value: bytes) -> str:
+    """The server would also take 01/02/2024, in the order of its `datestyle`, and words such as `today`."""
+    if not _ISO_DATE.match(text := text_of(value)):
+        raise ValueError("the value is not an ISO 8601 date or time")
+    return text
 
 
 def _array(convert: Converter, delimiter: str, value: bytes) -> str:

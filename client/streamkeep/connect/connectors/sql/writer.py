@@ -24,7 +24,7 @@ _PRIVILEGES = {"upsert": ("SELECT", "INSERT", "UPDATE", "DELETE"), "insert": ("S
 class Writer:
     def __init__(self, settings: Settings, context: Context) -> None:
         self._settings = settings
-        self._engine = create_engine(settings.url)
+        self._engine = create_engine(settings.url, context.policy)
         self._offsets = OffsetTable(settings.schema, settings.offsets_table, context)
 
     def close(self) -> None:
