@@ -1,6 +1,7 @@
 """Copies and the stream meet without a gap or an overlap, however a copy comes about or is interrupted."""
 
 import asyncio
+import json
 import threading
 
 import pytest
@@ -114,6 +115,19 @@ async def test_an_interrupted_second_copy_leaves_no_row_of_the_first_behind(capt
     db.sql("truncate items", fill(2, 30))
     await capture.run_one_batch(b"r")
     await capture.run("delete from items where id = 25")
+    assert not capture.differences()
+
+
+def by_name(record):
+    record.key = json.loads(record.value)["name"].encode() if record.value else record.key
+    return record
+
+
+async def test_an_interrupted_copy_loses_no_row_whose_key_a_transform_has_changed(capture, db):
+    capture.definition["transform"] = f"{__name__}:by_name"
+    db.sql(fill(1, 20))
+    await capture.run_one_batch()
+    await capture.run()
     assert not capture.differences()
 
 

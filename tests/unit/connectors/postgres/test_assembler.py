@@ -1,11 +1,13 @@
 """A restart from any offset gives each change once."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from streamkeep.connect.connectors.postgres.assembler import MAX_TRANSACTION_BYTES, Assembler
 from streamkeep.connect.connectors.postgres.offset import changed_entries, load_offset
 from streamkeep.connect.connectors.postgres.pgoutput import (
+    UNCHANGED,
     Begin,
     Change,
     Column,
@@ -56,3 +58,14 @@ def test_a_truncate_takes_effect_with_its_commit():
     assert assembler.offset.captured
     assembler.add(Commit(15), 1)
     assert (assembler.offset.captured, assembler.take()) == ((), [])
+
+
+@pytest.mark.parametrize(("second", "record_bytes"), [(b"1", 128), (UNCHANGED, 2_000)])
+def test_a_piece_is_bounded_by_its_records_and_not_by_its_messages(monkeypatch, second, record_bytes):
+    """Otherwise its transaction in the topics could outlast the timeout at every attempt."""
+    monkeypatch.setattr("streamkeep.connect.connectors.postgres.assembler.MAX_TRANSACTION_BYTES", 100_000)
+    assembler = resume(STORED)
+    assembler.add(Begin(10, 0, 1), 1)
+    for _ in range(100_000 // record_bytes + 1):
+        assembler.add(Change("u", 1, 9, [], [b"1", second]), 40)
+    assert assembler.take() and assembler.offset.piece

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from streamkeep.connect.connectors.postgres.events import Event, Layout, events_of
 from streamkeep.connect.connectors.postgres.offset import Captured, Offset, Table
 from streamkeep.connect.connectors.postgres.pgoutput import (
+    UNCHANGED,
     Begin,
     Change,
     Column,
@@ -19,9 +20,13 @@ from streamkeep.connect.connectors.postgres.pgoutput import (
     Truncate,
 )
 from streamkeep.connect.connectors.postgres.values import Converter
-from streamkeep_common.limits import MIB
+from streamkeep_common.limits import KIB, MIB
 
 MAX_TRANSACTION_BYTES = 64 * MIB
+"""Of records, not of messages: the topics have to take a piece within `transaction_timeout_s`."""
+_HEADER_BYTES = 128
+_TOAST_BYTES = 2 * KIB
+"""The least that a value has if it is not sent."""
 
 
 class Assembler:
@@ -96,7 +101,7 @@ class Assembler:
             self._forget(() if self._ignore_truncate else change.oids)
         elif layout := self._layout(change.oid):
             self._open += events_of(change, layout, self._transaction)
-            self._open_bytes += size
+            self._open_bytes += size + _HEADER_BYTES + _TOAST_BYTES * change.new.count(UNCHANGED)
         if self._open_bytes > MAX_TRANSACTION_BYTES:
             self._release(self.offset.lsn, (self._transaction.commit_lsn, self._changes_seen))
 

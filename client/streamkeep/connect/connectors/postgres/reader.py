@@ -144,8 +144,11 @@ class Reader:
             for table in self._reconcile(await describe_tables(snapshot.database, self._installation.names)):
                 self._context.details["phase"] = f"copying {table.schema}.{table.name}"
                 await snapshot.lock(table)
+                others = [each for each in self._assembler.offset.captured if each.table != table]
                 async with aclosing(sweep(self._context, snapshot, table, self._format)) as deletions:
                     async for records in deletions:
+                        # If a transform changes keys, these hit copied rows, so the copy has to begin again.
+                        self._assembler.capture(others)
                         yield self._batch(records)
                 async for batch in self._copy(snapshot, table):
                     yield batch
