@@ -15,7 +15,9 @@ from streamkeep.errors import (
 from streamkeep_broker.services.access.records import RECORD_RULES
 from streamkeep_common import methods
 from streamkeep_common.seams import RpcError
-from streamkeep_proto.v1.errors_pb2 import AUTHORIZATION_FAILED, NONE
+from streamkeep_common.topics import OFFSETS_TOPIC
+from streamkeep_proto.v1.errors_pb2 import AUTHORIZATION_FAILED, INTERNAL_TOPIC, NONE
+from streamkeep_proto.v1.groups_pb2 import MemberRequest
 from tests.authorization.world import COORDINATOR, simulated
 from tests.record_batches import encode_batch
 from tests.waiting import until
@@ -96,6 +98,47 @@ async def test_a_member_is_told_within_a_second_that_it_lost_the_group_or_a_topi
         await world.revoke("ann", rule)
         with pytest.raises(AuthorizationFailedError, match=rule.split()[1]):
             await asyncio.wait_for(anext(consumer), 1)
+
+
+async def member_holding(world, group, subscription):
+    """A member that never lets go of a partition, and its epoch."""
+    await world.call("ann", methods.FIND_GROUP_HOSTS, COORDINATOR, groups=[group])
+    await world.sleep(1)
+    stream = world.channel("ann").open(methods.MEMBER_SESSION)
+    join = {"group": group, "member_id": "m", "subscription": subscription}
+    await stream.send(MemberRequest(join=join))
+    while not (assignment := (await stream.receive()).assignment).topics:
+        pass
+    return stream, assignment.member_epoch
+
+
+@simulated()
+async def test_a_member_cannot_commit_for_a_revoked_topic_that_it_still_holds(world):
+    for group, first, later in [
+        ("by-pattern", {"pattern": ".*"}, None),
+        ("by-name", {"topics": ["orders", "secret"]}, {"topics": ["orders"]}),
+    ]:
+        await world.allow("ann", "read topic orders", "read topic secret", f"read group {group}")
+        stream, epoch = await member_holding(world, group, first)
+        await stream.send(MemberRequest(subscription=later))
+        await world.revoke("ann", "read topic secret")
+        await world.sleep(1)
+        topics = [{"topic_id": each, "partitions": [{"offset": 7}]} for each in world.ids.values()]
+        await stream.send(MemberRequest(commits=[{"commit_id": 1, "member_epoch": epoch, "topics": topics}]))
+        while not (results := (await stream.receive()).commits):
+            pass
+        assert list((await world.admin.list_group_offsets([group]))[group]) == [("orders", 0)]
+        assert [each.topic_id for each in results[0].failures] == [world.ids["secret"]]
+
+
+@simulated()
+async def test_no_rule_lets_a_client_change_the_records_of_an_internal_topic(world):
+    await world.admin.alter_group_offsets("g", {("orders", 0): 0})
+    (topic,) = (await world.call("admin", methods.GET_METADATA, COORDINATOR, names=[OFFSETS_TOPIC])).topics
+    world.ids["orders"] = topic.topic_id
+    assert await produce_as(world, "admin", 1) == INTERNAL_TOPIC
+    deleted = await world.call("admin", methods.DELETE_RECORDS, partitions=[{"topic_id": topic.topic_id}])
+    assert deleted.partitions[0].error.code == INTERNAL_TOPIC
 
 
 @simulated()

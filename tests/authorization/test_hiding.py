@@ -149,3 +149,19 @@ async def test_a_topic_that_was_hidden_for_a_while_is_not_taken_for_a_new_one(wo
     with pytest.raises(AuthorizationFailedError):
         await anext(assigned)
     assert assigned.position(("orders", 0)) == 1
+
+
+@simulated()
+async def test_a_member_that_loses_a_topic_of_its_pattern_before_it_commits_goes_on_with_the_others(world):
+    await world.allow("ann", "read topic orders", "read topic secret", "read group g")
+    await world.fill("secret")
+    member = await world.consumer("ann", group="g")
+    await member.subscribe(re.compile(".*"))
+    assert (await anext(member)).topic == "secret"
+    reading = asyncio.create_task(next_despite_refusals(world, member))
+    await world.revoke("ann", "read topic secret")
+    await until(lambda: topics_of(member) == ["orders"], 1)
+    await world.fill("orders")
+    assert (await reading).topic == "orders"
+    await member.commit()
+    assert list((await world.admin.list_group_offsets(["g"]))["g"]) == [("orders", 0)]

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
+from streamkeep_broker.services.access.commits import drop_unreadable
 from streamkeep_broker.services.access.members import Members
 from streamkeep_common import methods
 from streamkeep_common.access.caller import Caller, Refusal
@@ -18,7 +19,6 @@ from streamkeep_common.access.rules import (
     check_count,
     each_item,
     keep_visible,
-    replace_items,
     require,
 )
 from streamkeep_common.authorization.terms import CLUSTER, DELETE, DESCRIBE, GROUP, READ, TRANSACTIONAL_ID
@@ -26,7 +26,6 @@ from streamkeep_common.errors import GroupLoadingError, to_proto
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.seams import UnaryMethod
 from streamkeep_proto.v1.groups_pb2 import (
-    CommitFailure,
     CommitOffsetsRequest,
     CommitOffsetsResponse,
     DeleteOffsetsRequest,
@@ -87,17 +86,9 @@ async def _commit_offsets(
     members: Members, caller: Caller, request: CommitOffsetsRequest, proceed: Proceed
 ) -> CommitOffsetsResponse:
     require(members.check(caller, request.group, request.member_id))
-    check_count(len(request.topics))
-    check_count(sum(len(topic.partitions) for topic in request.topics))
-    checked = [(topic, caller.check_topic_id(READ, topic.topic_id)) for topic in request.topics]
-    replace_items(request.topics, (topic for topic, refusal in checked if refusal is None))
+    failures = drop_unreadable(caller, request)
     response: CommitOffsetsResponse = await proceed(request)
-    response.failures.extend(
-        CommitFailure(topic_id=topic.topic_id, partition=each.partition, error=to_proto(refusal))
-        for topic, refusal in checked
-        if refusal is not None
-        for each in topic.partitions
-    )
+    response.failures.extend(failures)
     return response
 
 

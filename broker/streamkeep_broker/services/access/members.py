@@ -6,12 +6,13 @@ import asyncio
 from itertools import chain
 
 from streamkeep_broker.groups.host import GroupHost
+from streamkeep_broker.services.access.commits import drop_unreadable
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.access.rules import Proceed, check_count, require
 from streamkeep_common.authorization.terms import GROUP, READ, TOPIC
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams import Pieces, ServerStream
-from streamkeep_proto.v1.groups_pb2 import MemberRequest, MemberResponse, Subscription
+from streamkeep_proto.v1.groups_pb2 import CommitFailure, MemberRequest, MemberResponse, Subscription
 
 
 class Members:
@@ -61,7 +62,7 @@ class Members:
 
 
 class _CheckedSession:
-    """A `ServerStream`. Commits need no check: a member commits only for partitions that it was assigned."""
+    """A `ServerStream`. Commits are checked too: a member can hold on to a partition that it may not read."""
 
     def __init__(
         self, members: Members, caller: Caller, stream: ServerStream[MemberRequest, MemberResponse]
@@ -73,19 +74,29 @@ class _CheckedSession:
         self._stream = stream
         self._group = ""
         self._topics: list[str] = []
+        self._refused: dict[int, list[CommitFailure]] = {}
+        """By the id of a commit that has no result yet."""
 
     async def receive(self) -> MemberRequest | None:
         request = await self._stream.receive()
-        if request is not None and request.HasField("join"):
+        if request is None:
+            return None
+        if request.HasField("join"):
             join = request.join
             require(self._members.check(self._caller, join.group, join.member_id, join.instance_id))
             self._group = join.group
             self._subscribe(join.subscription)
-        if request is not None and request.HasField("subscription"):
+        if request.HasField("subscription"):
             self._subscribe(request.subscription)
+        for commit in request.commits:
+            if failures := drop_unreadable(self._caller, commit):
+                self._refused[commit.commit_id] = failures
         return request
 
     async def send(self, message: MemberResponse | bytes | Pieces) -> None:
+        if self._refused and isinstance(message, MemberResponse):
+            for result in message.commits:
+                result.failures.extend(self._refused.pop(result.commit_id, ()))
         await self._stream.send(message)
 
     def check(self) -> Refusal:

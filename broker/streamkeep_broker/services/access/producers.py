@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from streamkeep_common.access.caller import Caller, Refusal
 from streamkeep_common.authorization.producer_ids import may_use_producer_id
-from streamkeep_common.authorization.terms import TRANSACTIONAL_ID, WRITE
+from streamkeep_common.authorization.terms import MAX_RESOURCE_NAME, TRANSACTIONAL_ID, WRITE
 
 MAX_REMEMBERED = 1_000
 
@@ -31,7 +31,8 @@ class WritePermits:
             caller, producer_id, transactional_id
         ):
             raise refusal
-        self._allowed.add(key)
+        if len(transactional_id) <= MAX_RESOURCE_NAME:  # a prefix rule also allows one of megabytes
+            self._allowed.add(key)
 
 
 def check_producer(caller: Caller, producer_id: int, transactional_id: str) -> Refusal:
