@@ -126,11 +126,12 @@ async def test_records_stay_encrypted_when_their_port_cannot_be_reached(world, u
 
 async def test_streams_end_when_their_certificate_expires_and_go_on_with_a_renewed_one(world):
     await world.start()
-    files = {name: world.certified(name, lifetime=timedelta(seconds=4)) for name in ("renewed", "forgotten")}
+    files = {name: world.certified(name, lifetime=timedelta(hours=1)) for name in ("renewed", "forgotten")}
     channels = {(name, wire): world.dial(tls) for name, tls in files.items() for wire in WIRES.values()}
     streams = {(name, wire): channel.open(wire) for (name, wire), channel in channels.items()}
     await asyncio.gather(*map(principal, streams.values()))
     world.certified("renewed")
+    world.let_pass(timedelta(hours=1))
     for wire in WIRES.values():
         with refused("have expired"):
             await streams["forgotten", wire].receive()

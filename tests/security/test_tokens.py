@@ -1,7 +1,9 @@
 """Bearer tokens and the provider's keys, on both wires."""
 
 import asyncio
+import json
 from dataclasses import replace
+from datetime import timedelta
 
 import jwt
 import pytest
@@ -9,6 +11,9 @@ import pytest
 from streamkeep import Token
 from streamkeep_common.errors import InvalidSettingError
 from streamkeep_common.seams import Headers, Status
+from streamkeep_common.security.identity import RefusedError
+from streamkeep_common.security.tokens import Tokens
+from tests.clock import ManualClock
 from tests.security.provider import Provider, now_s
 from tests.security.world import WIRES, principal, principal_after_retries, refused
 
@@ -62,7 +67,7 @@ async def test_clocks_may_differ_by_the_skew(world, wire):
 
 async def test_streams_end_when_their_token_expires_and_go_on_with_the_next(world):
     await world.start(oidc_clock_skew_ms="0")
-    tokens = [world.provider.token(), world.provider.token(lifetime_s=4)]
+    tokens = [world.provider.token(lifetime_s=7_200), world.provider.token(lifetime_s=3_600)]
 
     async def next_token():
         return tokens.pop()
@@ -70,6 +75,7 @@ async def test_streams_end_when_their_token_expires_and_go_on_with_the_next(worl
     fixed, renewed = world.dial(world.trust, Token(tokens[-1])), world.dial(world.trust, Token(next_token))
     streams = [channel.open(wire) for channel in (fixed, renewed) for wire in WIRES.values()]
     await asyncio.gather(*map(principal, streams))
+    world.let_pass(timedelta(hours=1))
     for stream in streams:
         with refused("expired", Status.UNAVAILABLE):
             await stream.receive()
@@ -134,3 +140,26 @@ async def test_a_file_without_public_keys_keeps_a_server_from_starting(world, te
     world.provider.jwks_file.write_text(text)
     with pytest.raises(InvalidSettingError, match=r"jwks\.json cannot be used"):
         await world.start()
+
+
+async def test_a_server_that_was_idle_does_not_trust_a_key_that_was_withdrawn_meanwhile(world):
+    clock = ManualClock()
+    tokens = Tokens(world.settings(), clock)
+    world.callback(tokens.close)
+    for is_cached in (False, True):
+        token = world.provider.token()
+        if is_cached:
+            await tokens.identify(token)
+        world.provider.rotate(keep_old=False)
+        clock.now_s += 3_600
+        with pytest.raises(RefusedError, match=r"does not list|withdrawn"):
+            raise RefusedError((await tokens.identify(token)).lapse(clock.now_ms()))
+
+
+async def test_a_key_of_the_algorithm_none_is_left_out_and_the_others_work(world, wire):
+    (key,) = json.loads(world.provider.jwks_file.read_text())["keys"]
+    world.provider.jwks_file.write_text(json.dumps({"keys": [key | {"kid": "open", "alg": "none"}, key]}))
+    await world.start()
+    assert await principal(opened(world, wire, world.provider.token())) == "User:alice"
+    with refused("does not list"):
+        await principal(opened(world, wire, jwt.encode({"sub": "alice"}, None, "none", {"kid": "open"})))

@@ -3,6 +3,8 @@
 import asyncio
 from contextlib import AsyncExitStack, contextmanager, suppress
 from dataclasses import replace
+from datetime import timedelta
+from unittest.mock import patch
 
 import pytest
 
@@ -11,6 +13,7 @@ from streamkeep_common import methods
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.record_network import RecordNetwork
 from streamkeep_common.seams import RpcError, Service, Status
+from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.security.networks import client_network
 from streamkeep_common.security.scram import make_verifier
@@ -34,6 +37,13 @@ BETWEEN_SERVERS = (
 )
 
 
+class _Clock(RealClock):
+    ahead_ms = 0
+
+    def now_ms(self):
+        return super().now_ms() + self.ahead_ms
+
+
 class World(AsyncExitStack):
     """It is also the server's `Accounts`."""
 
@@ -45,9 +55,14 @@ class World(AsyncExitStack):
         self.certificate_file, self.key_file = self.authority.issue("broker", names=LOOPBACK)
         self.users = {"alice": make_verifier(PASSWORD), "bob": make_verifier(PASSWORD)}
         self.verifier = self.users.get
+        self.clock = _Clock()
         self.is_loaded = True
         self.refusals = []
         self.callers = []
+
+    def let_pass(self, duration):
+        """For authentication alone: TLS and the token library keep the machine's time."""
+        self.clock.ahead_ms += duration // timedelta(milliseconds=1)
 
     def refused(self, info, path, user, reason):
         self.refusals.append((info.host, user, reason))
@@ -69,7 +84,8 @@ class World(AsyncExitStack):
         services += [Service(each.path.split("/")[1], {}, {each: self._note}) for each in BETWEEN_SERVERS]
         self.listeners = Listeners()
         settings = self.settings(**overrides).all_listeners
-        await self.listeners.start(RecordNetwork(GrpcNetwork()), settings, services, ClusterImage, self)
+        with patch("streamkeep_common.server.listeners.RealClock", return_value=self.clock):
+            await self.listeners.start(RecordNetwork(GrpcNetwork()), settings, services, ClusterImage, self)
         self.push_async_callback(self.listeners.stop, 0)
         self.address = self.listeners.address
 

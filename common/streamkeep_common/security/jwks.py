@@ -25,6 +25,8 @@ from streamkeep_common.settings.security import SecuritySettings
 FETCH_TIMEOUT_S: Final = 3.0
 MIN_INTERVAL_S: Final = 1.0
 """Between two loads, however many tokens name unknown keys."""
+OVERDUE_S: Final = 5.0
+"""Calls do not wait for a refresh until it is this late, which it becomes on a server that gets no tokens."""
 MAX_BYTES: Final = MIB
 
 _PUBLIC_KEY_TYPES: Final = ("RSA", "EC", "OKP")
@@ -47,7 +49,7 @@ class KeySet:
         self._has_failed = False
         if not _is_url(settings.oidc_jwks):
             try:
-                self._keys = _load(settings)
+                self._keys, self._tried_s = _load(settings), clock.monotonic()
             except _LOAD_ERRORS as error:
                 raise InvalidSettingError(f"oidc_jwks {settings.oidc_jwks} cannot be used: {error}") from None
 
@@ -58,6 +60,11 @@ class KeySet:
         if key_id is None and len(self._keys) == 1:
             return next(iter(self._keys.values()))
         return self._keys.get(key_id)
+
+    async def catch_up(self) -> None:
+        """Waits for a refresh that is overdue, so that a key withdrawn long ago is not trusted once more."""
+        if self._keys and self._age_s() >= self._settings.oidc_jwks_refresh_ms / 1_000 + OVERDUE_S:
+            await asyncio.shield(self._refresh())
 
     async def find(self, key_id: str | None) -> jwt.PyJWK | None:
         """None if the provider has no such key. Raises RpcError(UNAVAILABLE) if that cannot be known now."""
@@ -139,4 +146,4 @@ def _parse(data: bytes) -> Keys:
 def _is_for_signatures(entry: Any) -> bool:
     """Never a shared secret: whoever can read the set could sign with it."""
     is_public = isinstance(entry, dict) and entry.get("kty") in _PUBLIC_KEY_TYPES and "d" not in entry
-    return is_public and entry.get("use", "sig") == "sig"
+    return is_public and entry.get("use", "sig") == "sig" and entry.get("alg") != "none"

@@ -34,6 +34,7 @@ class Tokens:
 
     async def identify(self, token: str) -> Identity:
         """The identity may have lapsed since it was cached. Raises RefusedError, or RpcError(UNAVAILABLE)."""
+        await self._keys.catch_up()
         identity = self._verified.get(token)
         if identity is None:
             identity = self._verified[token] = await self._verify(token)
