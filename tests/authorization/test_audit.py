@@ -6,7 +6,10 @@ import pytest
 from streamkeep import Acl, Admin
 from streamkeep.errors import InvalidSettingError, TopicExistsError
 from streamkeep_common import methods
+from streamkeep_common.access.audit import MAX_ANONYMOUS_HOSTS, REFUSALS_PER_S, AuditLog
+from streamkeep_common.seams import CallInfo
 from tests.authorization.world import AUDIT_LOG, COORDINATOR, simulated
+from tests.clock import ManualClock
 
 
 @simulated()
@@ -67,9 +70,28 @@ async def test_a_server_does_not_start_with_settings_that_cannot_work(world):
             await world.start_broker(1)
 
 
+@simulated(authorizer="off")
+async def test_a_server_that_names_super_users_and_ignores_acls_says_so(world):
+    world.brokers[1].kill()
+    with patch("streamkeep_common.access.control._logger") as logger:
+        await world.start_broker(1)
+    assert "ACLs are ignored" in str(logger.warning.call_args)
+
+
 @simulated()
 async def test_deletions_by_topic_id_are_logged_with_the_name(world):
     await world.admin.delete_records({("orders", 0): 0})
     await world.admin.delete_topic("orders")
     for host in (world.brokers[1], world.coordinators[1]):
         assert (await world.audited(host, "administration"))[-1]["topics"] == ["orders"]
+
+
+async def test_strangers_on_many_hosts_cannot_flood_the_log_or_hide_a_principal(caplog):
+    log = AuditLog("broker 1", ManualClock(), lambda _kind: None)
+    for number in range(1_000):
+        log.refusal("authentication", CallInfo(f"[2001:db8::{number:x}]:1"), "", {"rule": "TLS failed"})
+    log.refusal("authorization", CallInfo("10.0.0.1:1", principal="User:ann"), "", {"rule": "no rule"})
+    await log.close()
+    *strangers, ann, summary = (record.audit for record in caplog.records)
+    assert len(strangers) == MAX_ANONYMOUS_HOSTS + REFUSALS_PER_S
+    assert (ann["principal"], summary["host"], summary["count"]) == ("User:ann", "*", 1_000 - len(strangers))

@@ -1,6 +1,7 @@
 """Quotas slow their client and nobody else. All times are virtual."""
 
 import asyncio
+from contextlib import suppress
 from unittest.mock import AsyncMock, patch
 
 import pytest
@@ -9,8 +10,10 @@ from streamctl.consuming import read_spans
 from streamctl.failures import CommandError
 from streamkeep import Admin, Quota
 from streamkeep.metadata_cache import MetadataCache
+from streamkeep_common import methods
 from streamkeep_common.authorization.quotas import REQUESTS, Buckets, Limit, find_limit
-from tests.authorization.world import simulated
+from streamkeep_common.seams import RpcError
+from tests.authorization.world import BROKER, COORDINATOR, simulated
 
 
 async def seconds(work):
@@ -108,6 +111,25 @@ async def test_requests_are_slowed_and_never_time_out(world):
     admin = Admin(world.client_of("ann"), request_timeout_ms=5_000)
     assert sum([await seconds(admin.list_topics()) for _ in range(20)]) > 2
     assert all(await asyncio.gather(*(admin.list_topics() for _ in range(50))))
+
+
+@simulated()
+async def test_a_client_is_slowed_also_on_the_calls_that_servers_make(world):
+    await limit(world, requests_per_s=2)
+
+    async def repeat(user, method, address):
+        for _ in range(10):
+            with suppress(RpcError):
+                await world.call(user, method, address)
+
+    await world.admin.set_quota(Quota("User:broker", requests_per_s=2))
+    for method, address in [
+        (methods.ABORT_TRANSACTION, BROKER),
+        (methods.WRITE_MARKERS, BROKER),
+        (methods.INITIALIZE_CLUSTER, COORDINATOR),
+    ]:
+        assert await seconds(repeat("ann", method, address)) > 3
+        assert await seconds(repeat("broker-9", method, address)) < 1
 
 
 @simulated(authorizer="off")

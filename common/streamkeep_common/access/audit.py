@@ -16,12 +16,15 @@ from streamkeep_common.access.audit_file import AuditFile
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import CallInfo, Clock
+from streamkeep_common.seams.network import ANONYMOUS
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
 from streamkeep_proto.v1.errors_pb2 import Error, ErrorCode
 
 REFUSALS_PER_S = 20
 """Lines for one principal and host. Further refusals are only counted, so that a client cannot flood the
 log."""
+MAX_ANONYMOUS_HOSTS = 20
+"""Once so many sources were refused in a second, further hosts without a principal count as one."""
 
 MAX_TEXT = 1_000
 MAX_TOPIC_IDS = 10_000
@@ -46,6 +49,9 @@ class AuditLog:
         if not self._refusals:
             asyncio.get_running_loop().call_later(1, self._report_suppressed)
         source = info.principal, info.host
+        is_crowded = source not in self._refusals and len(self._refusals) >= MAX_ANONYMOUS_HOSTS
+        if is_crowded and info.principal == ANONYMOUS:
+            source = ANONYMOUS, "*"
         self._refusals[source] += 1
         if self._refusals[source] <= REFUSALS_PER_S:
             bounded = {name: text[:MAX_TEXT] for name, text in details.items()}

@@ -3,6 +3,7 @@ checks."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -22,6 +23,8 @@ from streamkeep_common.seams import CallInfo, Clock, Disk, RpcError, ServerStrea
 from streamkeep_common.seams.network import ANONYMOUS, StreamHandler, UnaryHandler
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings.authorization import AuthorizationSettings
+
+_logger = logging.getLogger(__name__)
 
 
 class AccessControl:
@@ -57,6 +60,10 @@ class AccessControl:
             raise InvalidSettingError(
                 "authorizer=acl needs broker_principals and coordinator_principals, "
                 "or servers would refuse each other"
+            )
+        if not self.is_enforcing and (settings.super_users or settings.mechanisms != ["anonymous"]):
+            _logger.warning(
+                "authorizer=off: ACLs are ignored, and every caller that is let in may do everything"
             )
         if settings.audit_log:
             self._audit.file = AuditFile(Path(settings.audit_log).absolute(), self._disk, self._workers)
@@ -103,7 +110,8 @@ class AccessControl:
     async def _answer(
         self, path: str, rule: Rule, handler: UnaryHandler, request: Message, info: CallInfo
     ) -> Message:
-        if not rule.between_servers:
+        may_be_server = info.is_broker or info.is_coordinator or not self._settings.names_servers
+        if not (rule.between_servers and may_be_server):
             await self.throttling.delay_call(info)
         caller = self._admit(info, path, rule) if self.is_enforcing else None
 

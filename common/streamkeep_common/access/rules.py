@@ -28,7 +28,7 @@ Guard = Callable[[Caller, Any, Proceed], Awaitable[Any]]
 @dataclass(frozen=True, slots=True)
 class Rule:
     """`audited`: the RPC is administration. `between_servers`: the cluster depends on it, so no quota delays
-    it."""
+    a server's call."""
 
     guard: Guard
     audited: bool = False
