@@ -257,31 +257,35 @@ def restart(invocation: Invocation, /, *, target: str) -> None:
 
 @connect.command()
 @name_argument
+@pairs_argument
 @force_option
 @yes_option
 @cluster_options
 @pass_invocation
 @_connectors()
-def delete(invocation: Invocation, /, *, target: str, force: bool, yes: bool) -> None:
+def delete(invocation: Invocation, /, *, target: str, pairs: tuple[str, ...], force: bool, yes: bool) -> None:
     """Delete a connector with its offsets and its state in the other system.
 
-    What it has written stays. For one that was started by `run`, give its file as NAME. Asks first, on a
-    terminal.
+    What it has written stays. For one that was started by `run`, give its file as NAME, or its connector
+    and settings. Asks first, on a terminal.
     """
     from streamctl.connecting import control
 
-    control.remove(invocation, target, "deleting", force=force, yes=yes)
+    control.remove(invocation, target, pairs, "deleting", force=force, yes=yes)
 
 
 @connect.command()
 @name_argument
+@pairs_argument
 @click.option("--reset", is_flag=True, help="Have a stopped connector start from the beginning.")
 @force_option
 @yes_option
 @cluster_options
 @pass_invocation
 @_connectors()
-def offsets(invocation: Invocation, /, *, target: str, reset: bool, force: bool, yes: bool) -> None:
+def offsets(
+    invocation: Invocation, /, *, target: str, pairs: tuple[str, ...], reset: bool, force: bool, yes: bool
+) -> None:
     """Show how far a connector is, or reset it.
 
     A reset cleans up as `delete` does and keeps the settings, so everything is copied a second time.
@@ -289,8 +293,8 @@ def offsets(invocation: Invocation, /, *, target: str, reset: bool, force: bool,
     from streamctl.connecting import control, views
 
     if reset:
-        control.remove(invocation, target, "resetting", force=force, yes=yes)
+        control.remove(invocation, target, pairs, "resetting", force=force, yes=yes)
     elif force:
         raise click.UsageError("--force goes with --reset")
     else:
-        views.offsets(invocation, control.name_of(target))
+        views.offsets(invocation, control.name_of(target, pairs))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from streamctl.cluster import Cluster, ask
@@ -32,8 +32,8 @@ def with_control(invocation: Invocation, work: Callable[[ControlLog], Awaitable[
     return ask(invocation, opened)
 
 
-def name_of(target: str) -> str:
-    return load(target, is_checked=False).name if is_file(target) else target
+def name_of(target: str, pairs: Sequence[str] = ()) -> str:
+    return load(target, pairs, is_checked=False).name if is_file(target) or pairs else target
 
 
 def find(log: ControlLog, name: str) -> Entry:
@@ -81,17 +81,19 @@ def restart(invocation: Invocation, name: str) -> None:
     with_control(invocation, work)
 
 
-def remove(invocation: Invocation, target: str, wanted: Wanted, *, force: bool, yes: bool) -> None:
+def remove(
+    invocation: Invocation, target: str, pairs: Sequence[str], wanted: Wanted, *, force: bool, yes: bool
+) -> None:
     """Delete or reset. Settings from the control topic are never run on the operator's machine."""
-    name, is_deletion = name_of(target), wanted == "deleting"
-    definition = load(target) if is_file(target) and not force else None
+    name, is_deletion = name_of(target, pairs), wanted == "deleting"
+    definition = load(target, pairs) if (is_file(target) or pairs) and not force else None
 
     async def checked(log: ControlLog) -> Entry:
         entry = find(log, name)
         if entry.runner and entry.has_delete_hook and definition is None and not force:
             raise CommandError(
-                f"'{name}' was started by `run`, so its settings are not stored; give its file in place of "
-                "its name, or --force to leave its state in the other system",
+                f"'{name}' was started by `run`, so its settings are not stored; give its file or the "
+                "arguments of `run` in place of its name, or --force to leave its state in the other system",
                 ExitCode.USAGE,
             )
         return entry

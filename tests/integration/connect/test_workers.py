@@ -141,6 +141,17 @@ def test_a_second_run_takes_over_and_stores_no_settings(cluster, operator, tmp_p
     assert "correct-horse" not in repr(cluster.records("__connect"))
 
 
+def test_a_connector_without_a_file_is_deleted_by_its_settings(operator, tmp_path):
+    slot = tmp_path / "slot"
+    settings = (f"{SAMPLES}:Guarded", "topic=inline", "count=1", "password=correct-horse", f"slot={slot}")
+    operator.process("run", "--once", *settings)
+    assert slot.exists()
+    operator("offsets", *settings, "--reset")
+    assert not slot.exists() and operator.data("offsets", *settings) == []
+    assert operator.data("delete", *settings)["outcome"] == "deleted"
+    assert operator.data("list") == []
+
+
 def test_mistakes_are_named(operator):
     misspelt = operator.file("typo", "Counter", {"topik": "t"})
     for verb in ("check", "run", "apply"):

@@ -147,3 +147,22 @@ def test_built_in_transforms_keep_other_fields_and_tombstones(kind, fields, expe
 def test_a_cast_never_changes_a_value(value):
     with pytest.raises(Rejected):
         transformed("cast", {"a": "int"}, b'{"a":%b}' % value)
+
+
+@pytest.mark.parametrize(
+    ("command", "remedy", "other"),
+    [
+        ("sql url=sqlite:///a.db topics=t mode=insert", "ignore_unknown_fields=true", "table=other"),
+        ("sql url=sqlite:///a.db topics=t", "auto_create=true", "schema=other"),
+        ("postgres dsn=host=db tables=a", "on_lost_slot=snapshot", "tables=b"),
+        ("postgres dsn=host=db tables=a", "publication=streamkeep", "topic_prefix=other"),
+        ("files path=in topic=t", "decimal=,", "path=other"),
+        ("files-sink path=out topics=t", "metadata=true", "topics=other"),
+        ("objects url=out topics=t", "dead_letters=rejected", "url=other"),
+        ("tap command=tap", "discover=false", "command=other"),
+    ],
+)
+def test_a_setting_that_an_error_asks_for_keeps_the_name_and_so_the_offsets(command, remedy, other):
+    connector, *pairs = command.split()
+    plain, mended, another = (load(connector, [*pairs, *more]).name for more in ([], [remedy], [other]))
+    assert plain == mended != another

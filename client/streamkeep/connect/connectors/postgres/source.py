@@ -29,6 +29,7 @@ class Postgres(Settings, Source[JsonOffset]):
     """The rows of PostgreSQL tables and every change to them, exactly once and in commit order."""
 
     incremental_offsets = True
+    identity_settings = ("tables", "topic_prefix")
 
     async def check(self) -> None:
         async with self._installation() as installation:

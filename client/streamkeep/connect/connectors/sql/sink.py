@@ -23,6 +23,8 @@ _CLOSE_TIMEOUT_S = 2
 class Sql(Settings, TransactionalSink):
     """JSON records as rows of PostgreSQL, SQLite or another SQL database, exactly once."""
 
+    identity_settings = ("table", "schema")
+
     def __post_init__(self) -> None:
         super().__post_init__()
         self._thread: RealWorker | None = None
