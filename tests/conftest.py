@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 from collections.abc import Iterator
 
@@ -19,6 +20,13 @@ settings.register_profile(
 )
 settings.register_profile("fuzz", settings.get_profile("streamkeep"), derandomize=False, max_examples=1000)
 settings.load_profile("streamkeep")
+
+
+def pytest_collection_finish() -> None:
+    """Modules and collected tests live to the end. Hundreds of tests force a garbage collection, and each
+    would scan them for up to a second."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
@@ -40,6 +41,7 @@ def _read(*roots: str) -> list[Module]:
             continue  # of the foreign client in node, which are nobody's here
         text = path.read_text(encoding="utf-8")
         found.append(Module(path.relative_to(ROOT).as_posix(), text, ast.parse(text)))
+        gc.freeze()  # The trees are cached: millions of objects that every later collection would scan.
     assert len(found) > 20, "the source was not found"
     return found
 

@@ -81,15 +81,13 @@ def run_story(
 @contextmanager
 def _garbage_left() -> Iterator[None]:
     """Until the seed is over: it makes many objects and few cycles, and to look for them takes a tenth of its
-    time. Then only among what it has made."""
-    gc.freeze()
+    time."""
     gc.disable()
     try:
         yield
     finally:
         gc.enable()
         gc.collect()
-        gc.unfreeze()
 
 
 async def trouble(
