@@ -121,6 +121,8 @@ class Presence:
     def released(self, member: Member) -> Collection[Partition]:
         """What it has let go of. An `owned` that answers an older assignment proves nothing: the member may
         take the partition only now, by the assignment that it had not read then."""
+        if not self._omitted:  # The usual case, asked of every member twice a second.
+            return ()
         return [
             each
             for each in member.releasing
