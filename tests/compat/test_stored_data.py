@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import tarfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.broker_pb2 import ProducerInfo
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from tests.compat.write_data import expected_partition
+from tests.compat.write_data import expected_partition, unpack
 from tests.integration.cluster import Cluster
 from tests.integration.server_process import ServerProcess
 from tests.unit.broker import clients
@@ -58,9 +57,7 @@ class Opened:
 async def opened(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Opened]:
     release: Path = request.param
     told = json.loads((release / "expected.json").read_text())
-    with tarfile.open(release / "data.tar.xz") as packed:
-        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none.
-        packed.extractall(tmp_path)
+    unpack(release / "data.tar.xz", tmp_path)
     brokers = max(replica for each in told["topics"] for replica in each["partitions"][0]["replicas"])
     cluster = Cluster(tmp_path, brokers=brokers, broker_flags={"compaction-check-ms": "100"})
     written_ms = max(int(each["last_append_time_ms"]) for each in told_producers(told["partitions"]))

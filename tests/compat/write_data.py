@@ -171,17 +171,23 @@ def as_json(message: Any) -> dict[str, Any]:
 # --- the files ---
 
 
-def pack(folder: Path, names: Iterable[str], target: Path) -> None:
-    """Into `data.tar.xz`, with nothing in it of whoever packs."""
+def pack(folder: Path, names: Iterable[str], target: Path, archive: str = "data.tar.xz") -> None:
+    """With nothing in the archive of whoever packs."""
 
     def plain(member: tarfile.TarInfo) -> tarfile.TarInfo:
         member.uid = member.gid = 0
         member.uname = member.gname = ""
         return member
 
-    with tarfile.open(target / "data.tar.xz", "w:xz") as packed:
+    with tarfile.open(target / archive, "w:xz") as packed:
         for name in sorted(names):
             packed.add(folder / name, name, filter=plain)
+
+
+def unpack(archive: Path, folder: Path) -> None:
+    with tarfile.open(archive) as packed:
+        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none.
+        packed.extractall(folder)
 
 
 async def main(target: Path) -> None:
