@@ -27,6 +27,10 @@ class AsyncCalls:
                     results[index] = await function(value)
                 except Exception as error:
                     errors[index] = error
+                except asyncio.CancelledError:
+                    if (task := asyncio.current_task()) is not None and task.cancelling():
+                        raise
+                    errors[index] = RuntimeError("the function awaited something that was cancelled")
 
         async def work_together() -> None:
             await asyncio.gather(*(work() for _ in range(min(concurrency, len(values)))))

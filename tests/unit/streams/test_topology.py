@@ -80,6 +80,7 @@ def test_a_change_that_would_lose_or_misread_state_is_refused(old, new, story):
         (lambda x, app: app.stream("z"), "topic create z"),
         (lambda x, app: x.merge(App("b").stream("y", key=str)), "another App"),
         (lambda x, app: x.window(session("1s")).fold(int, max), "merge="),
+        (lambda x, app: x.agg(name=count(), sum=total()), "name= names the step"),
         (lambda x, app: x.process(Process), "@dataclass"),
         (lambda x, app: tumbling(60), "such as '30s'"),
         (lambda x, app: tumbling("0s"), "at least 1ms"),

@@ -12,6 +12,7 @@ from streamkeep.streams import (
     App,
     Process,
     ProcessingError,
+    Record,
     StateError,
     collect,
     count,
@@ -22,6 +23,7 @@ from streamkeep.streams import (
     mean,
     most,
     total,
+    tumbling,
 )
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Write
@@ -104,6 +106,21 @@ def test_async_calls_overlap_up_to_the_limit_and_keep_their_order():
         assert (values(test), max(peaks)) == (list(range(9)), 3)
 
 
+def test_calls_are_shared_by_records_that_were_written_one_by_one():
+    sizes = []
+    app = App("a", errors="dead")
+    numbers = app.stream("in", value=int).map_batches(lambda batch: sizes.append(len(batch)) or batch)
+    numbers.to("out")
+    with app.test() as test:
+        test._run.write(Write("in", None, [b"1"], [1]))
+        test._run.write(Write("in", [b"k"], [b"x"], [2]))
+        test._run.write(Write("in", [b"k"], [b"3"], [3], [[("trace", b"t")]]))
+        test._run.settle()
+        assert sizes == [2]
+        assert test.records("out") == [Record(None, 1, 1), Record("k", 3, 3, (("trace", b"t"),))]
+        assert dict(test.records("dead")[0].headers)["error.offset"] == b"1"
+
+
 def test_aggregates_leave_out_missing_values_and_go_by_time():
     app = App("a")
     numbers = (
@@ -131,6 +148,18 @@ async def divide(number):
     return 6 // number
 
 
+async def cancelled(number):
+    answer = asyncio.ensure_future(divide(number))
+    if not number:
+        answer.cancel()
+    return await answer
+
+
+def by_pair(stream):
+    """The key of 0 can be written, but not read back as its type."""
+    return stream.key_by(lambda n: ("k", 1 if n else None), key=tuple[str, int])
+
+
 def stop_iteration(number):
     return next(iter([6 // number] if number else []))
 
@@ -145,9 +174,15 @@ FAILING = {
     "filter": (lambda s: s.filter(lambda n: 6 // n), [1, 2]),
     "flat_map": (lambda s: s.flat_map(lambda n: (6 // each for each in (1, n))), [6, 6, 6, 3]),
     "map_async": (lambda s: s.map_async(divide), [6, 3]),
+    "cancelled": (lambda s: s.map_async(cancelled), [6, 3]),
     "map_batches": (lambda s: s.map_batches(lambda batch: [6 // n for n in batch]), [6, 3]),
     "no key": (lambda s: s.key_by(lambda n: "k" if n else None).count(), [2]),
     "wrong key": (lambda s: s.key_by(lambda n: n and "k").count(), [2]),
+    "unreadable key": (lambda s: by_pair(s).count(), [2]),
+    "unreadable key of a window": (
+        lambda s: by_pair(s).window(tumbling("1s")).count().map(lambda w: w.value),
+        [2],
+    ),
     "encoding": (lambda s: s.map(lambda n: n or object()), [1, 2]),
     "fold": (lambda s: s.fold(int, lambda state, n: state + 6 // n), [9]),
     "agg": (lambda s: sum_of(s.key_by(lambda _: "k")), [{"sum": 9}]),
@@ -241,3 +276,18 @@ def test_a_later_step_may_keep_the_result_of_a_fold_that_changes_its_state_in_pl
     result = reducer.result(state)
     reducer.add(state, Columns(["k"], [2], [0]), [0], None)
     assert (result, state) == ({"seen": [1]}, {"seen": [1, 2]})
+
+
+@dataclass
+class Forgetful(Process):
+    seen = 0
+
+    def on_record(self, _value):
+        self.seen += 1
+
+
+def test_an_attribute_that_a_commit_would_drop_is_refused():
+    app = App("a", errors="skip")
+    app.stream("in").process(Forgetful)
+    with app.test() as test, pytest.raises(StateError, match=r"Forgetful\.seen is no field.*seen: int"):
+        test.send("in", "x", key="k")

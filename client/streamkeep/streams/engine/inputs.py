@@ -32,6 +32,8 @@ from streamkeep.streams.errors import StateError, TopologyError
 from streamkeep.streams.times import NO_TIME, instant_ms
 from streamkeep.topic_partition import TopicPartition
 
+_MAX_JOINED_RECORDS = 500
+
 
 class Input(Operator, ABC):
     """One partition with a queue of fetched records."""
@@ -74,6 +76,8 @@ class Source(Input):
         super().__init__(step, context)
         self.time = NO_TIME
         self.silent_ms = 0
+        self.joins_batches = False
+        """A step makes its calls a batch at a time, so the small batches of a backlog are made one."""
         self._head: Columns | None = None
         """The first batch of the queue, decoded. Its records before `_done` are processed."""
         self._done = 0
@@ -85,6 +89,9 @@ class Source(Input):
         return int(self.queue[0].offsets[self._done]) if self.queue else self.fetched
 
     def add(self, batch: ConsumedBatch) -> None:
+        is_tail_free = len(self.queue) > (0 if self._head is None else 1)
+        if self.joins_batches and is_tail_free and len(self.queue[-1]) + len(batch) <= _MAX_JOINED_RECORDS:
+            batch = _joined(self.queue.pop(), batch)
         self.queue.append(batch)
 
     def span(self) -> tuple[int, int]:
@@ -149,7 +156,7 @@ class Source(Input):
     def _watermarks(self, times: list[int]) -> list[int] | None:
         """A time in the future does not count: one wrong clock would make all other records late."""
         environment = self.context.environment
-        limit = environment.now_ms() + environment.options.max_clock_skew_ms
+        limit = environment.latest_time()
         ordered = sorted(times)
         if ordered[-1] > limit:
             environment.metrics.future += len(times) - bisect_right(ordered, limit)
@@ -157,6 +164,20 @@ class Source(Input):
         elif times[0] >= self.time and times == ordered:
             return None
         return list(accumulate(times, max, initial=self.time))[1:]
+
+
+def _joined(first: ConsumedBatch, second: ConsumedBatch) -> ConsumedBatch:
+    return ConsumedBatch(
+        first.topic_partition,
+        offsets=[*first.offsets, *second.offsets],
+        timestamps_ms=[*first.timestamps_ms, *second.timestamps_ms],
+        keys=[*(first.keys or [None] * len(first)), *(second.keys or [None] * len(second))],
+        values=[*first.values, *second.values],
+        headers={**first.headers, **{len(first) + index: each for index, each in second.headers.items()}},
+        leader_epoch=second.leader_epoch,
+        next_offset=second.next_offset,
+        size_bytes=first.size_bytes + second.size_bytes,
+    )
 
 
 def _fill_gaps(times: Sequence[int | None], newest: int) -> list[int]:

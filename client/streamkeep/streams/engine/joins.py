@@ -18,6 +18,7 @@ from streamkeep.streams.engine.operator import Operator, StatefulOperator
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.timeline import Timeline
 from streamkeep.streams.engine.timers import Timers
+from streamkeep.streams.engine.watermarks import Mark
 from streamkeep.streams.times import END_OF_TIME
 
 JoinKind = Literal["join", "left_join", "outer_join"]
@@ -85,6 +86,15 @@ class TableLookup(StatefulOperator):
             return
         batch, keys = self.encode_keys(batch)
         _emit_joined(self, self.step.config, *self.apply(self._find, batch, keys, self.watermarks(batch)))
+
+    def receive_mark(self, mark: Mark, side: int) -> None:
+        """Results have the stream's times, so the table's time is not passed on. A stream that has reached
+        its end keeps the versions that its next run needs; one that is silent lets them go."""
+        has_ended = side == 0 and self.context.environment.has_end
+        self.frontier.update(side, Mark(mark.time) if has_ended else mark)
+        self.on_time(self.frontier.time)
+        if side == 0:
+            self.emit_mark(mark)
 
     def on_time(self, time: int) -> None:
         for _, key in self._superseded.pop_due(time):

@@ -96,6 +96,8 @@ class Operator:
                 f"the key {batch.keys[index]!r} cannot be written as {codec.name}; "
                 "name its type with key_by(..., key=)"
             )
+        if required and codec.name not in ("str", "bytes"):
+            errors |= _unreadable_keys(codec, keys)
         if None in batch.keys:
             for index in (index for index, key in enumerate(batch.keys) if key is None):
                 keys[index] = None
@@ -125,3 +127,14 @@ class StatefulOperator(Operator):
 
     def resume(self) -> None:
         """State and time are restored: rebuild what is kept in memory only."""
+
+
+def _unreadable_keys(codec: Codec, keys: Sequence[bytes | None]) -> dict[int, Exception]:
+    """JSON takes a key of any type. One that does not decode again would stop its task at every start."""
+    distinct = list(set(keys) - {None})
+    reasons = {distinct[index]: error for index, error in map_column(codec.decode, distinct)[1].items()}
+    return {
+        index: TypeError(f"the key {key!r} is not of the type that key= names: {reasons[key]}")
+        for index, key in enumerate(keys if reasons else ())
+        if key in reasons
+    }

@@ -18,17 +18,14 @@ from streamkeep.streams.engine.messages import (
 from streamkeep.streams.engine.operator import StatefulOperator
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.timers import Timers
-from streamkeep.streams.times import END_OF_TIME
+from streamkeep.streams.engine.watermarks import Frontier, Mark
+from streamkeep.streams.times import END_OF_TIME, NO_TIME
 
 _watermark = itemgetter(3)
 
 
 class InOrder(StatefulOperator):
-    """Stores sorted chunks of records under serial numbers.
-
-    A second input, if there is one, is the table that the records are about to be joined with. Only its time
-    matters, and it must have passed a record, since the table may get more updates of the same millisecond.
-    """
+    """Stores sorted chunks of records under serial numbers."""
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(RecordChunk))
@@ -47,11 +44,10 @@ class InOrder(StatefulOperator):
                 self._put(self._serial.to_bytes(8), part)
 
     def on_time(self, time: int) -> None:
-        latest = time - 1 if len(self.step.inputs) > 1 else time
         released: list[Row] = []
-        for key in sorted(key for _, key in self._due.pop_due(latest)):
+        for key in sorted(key for _, key in self._due.pop_due(time)):
             rows = self.store.get(key).rows
-            cut = bisect_right(rows, latest, key=_watermark)
+            cut = bisect_right(rows, time, key=_watermark)
             released += rows[:cut]
             self._put(key, rows[cut:])
         if released:
@@ -66,3 +62,24 @@ class InOrder(StatefulOperator):
     def _put(self, key: bytes, rows: list[Row]) -> None:
         self.store.put(key, RecordChunk(rows) if rows else None)
         self._due.set(key, _watermark(rows[0]) if rows else None)
+
+
+class BehindTable(InOrder):
+    """The second input is the table that the records are about to be joined with. Only its time matters.
+
+    The table can hold the stream back, but never moves time past the stream's, not even past an idle one's.
+    """
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context)
+        self._both = Frontier(range(2))
+        self._stream = Mark(NO_TIME)
+
+    def receive_mark(self, mark: Mark, side: int) -> None:
+        self._both.update(side, mark)
+        if side == 0:
+            self._stream = mark
+        self.frontier.time = max(self.frontier.time, min(self._both.time, self._stream.time))
+        self.on_time(self.frontier.time - 1)  # The table may get more updates of the same millisecond.
+        if side == 0 or not self._stream.idle:  # Only the stream can confirm that it is idle.
+            self.emit_mark(Mark(self.frontier.time, self._stream.idle))

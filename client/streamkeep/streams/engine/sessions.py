@@ -6,6 +6,7 @@ its input in the order of the watermarks.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import reduce
 from operator import itemgetter
 from types import GenericAlias
@@ -32,7 +33,7 @@ class SessionWindows(WindowOperator):
 
     def resume(self) -> None:
         for key, sessions in self.store.committed_items():
-            self._index(key, sessions)
+            self._first_ends.set(key, sessions[0][1])
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
@@ -53,6 +54,10 @@ class SessionWindows(WindowOperator):
 
     def holds_results(self) -> bool:
         return bool(self._first_ends)
+
+    def open_ends(self, latest: int) -> Iterable[int]:
+        ends = (end for key in self._first_ends for _, end, _ in self.store.get(key))
+        return (end for end in ends if end - self.window.size_ms <= latest)
 
     def _add(self, key: bytes, batch: Columns, index: int) -> Session | None:
         """Merge the record with the sessions that it touches. A record that fails extends none of them."""
@@ -81,8 +86,4 @@ class SessionWindows(WindowOperator):
     def _put(self, key: bytes, sessions: list[Session]) -> None:
         self.store.put(key, sessions or None)
         if sessions:
-            self._index(key, sessions)
-
-    def _index(self, key: bytes, sessions: list[Session]) -> None:
-        self._first_ends.set(key, sessions[0][1])
-        self.last_end = max(self.last_end, sessions[-1][1])
+            self._first_ends.set(key, sessions[0][1])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import reduce
 
 from streamkeep.streams.engine.columns import Columns
@@ -11,6 +12,7 @@ from streamkeep.streams.engine.store import split_timed_key, timed_key
 from streamkeep.streams.engine.timeline import Timeline
 from streamkeep.streams.engine.timers import Timers
 from streamkeep.streams.engine.windowing import Result, WindowOperator
+from streamkeep.streams.times import END_OF_TIME
 
 
 class SlidingWindows(WindowOperator):
@@ -46,17 +48,28 @@ class SlidingWindows(WindowOperator):
         self.emit_late(batch, late)
 
     def on_time(self, time: int) -> None:
-        closed = [split_timed_key(stored) for _, stored in self._open.pop_due(time - self.window.grace_ms)]
-        if not self.window.emits_updates:
-            self.emit_results([self._result(*each) for each in closed], final=True)
+        self._close(time - self.window.grace_ms)
         self._slices.expire(time - self.window.grace_ms - self.window.size_ms)
 
     def holds_results(self) -> bool:
         return bool(self._open)
 
+    def open_ends(self, latest: int) -> Iterable[int]:
+        return (time + 1 for time, _ in map(split_timed_key, self._open) if time <= latest)
+
+    def close_future(self) -> None:
+        """Earlier states stay, because the windows of the next run look back at them."""
+        for time, key in self._close(END_OF_TIME):
+            self._slices.remove(time, key)
+
+    def _close(self, last_end: int) -> list[tuple[int, bytes]]:
+        closed = [split_timed_key(stored) for _, stored in self._open.pop_due(last_end)]
+        if not self.window.emits_updates:
+            self.emit_results([self._result(*each) for each in closed], final=True)
+        return closed
+
     def _open_window(self, time: int, key: bytes) -> None:
         self._open.set(timed_key(time, key), time + 1)
-        self.last_end = max(self.last_end, time + 1)
 
     def _result(self, time: int, key: bytes) -> Result:
         start = time + 1 - self.window.size_ms

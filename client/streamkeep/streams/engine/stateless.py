@@ -105,6 +105,6 @@ class Sink(Operator):
             return
         # A window that is closed early ends in the future, and brokers refuse such timestamps.
         times, now_ms = batch.times, self.context.environment.now_ms()
-        if max(times) > now_ms + self.context.environment.options.max_clock_skew_ms:
+        if max(times) > self.context.environment.latest_time():
             times = [min(time, now_ms) for time in times]
         self.context.write(Write(self.step.topic, batch.keys, values, times, batch.headers))

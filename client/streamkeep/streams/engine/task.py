@@ -12,6 +12,7 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.streams.engine.context import Context, Environment, Write
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.stateless import MapAsync, MapBatches
 from streamkeep.streams.engine.step import READING, STATEFUL, TIMED, Role, Step
 from streamkeep.streams.engine.store import Backend, Changes
 from streamkeep.streams.engine.windowing import WindowOperator
@@ -65,7 +66,8 @@ class Commit:
 
 
 class Task:
-    """It starts from restored `backends`, by changelog topic, and the committed `offsets` of its inputs."""
+    """It starts from restored `backends`, by changelog topic, and the committed `offsets` of its inputs.
+    If the group does not have those, `is_committed` is False and the next commit includes them."""
 
     def __init__(
         self,
@@ -73,6 +75,8 @@ class Task:
         environment: Environment,
         backends: Mapping[str, Backend],
         offsets: Mapping[TopicPartition, CommittedOffset],
+        *,
+        is_committed: bool = True,
     ) -> None:
         self.context = Context(environment, spec.partition, backends)
         self.operators = _connect(spec.steps, self.context)
@@ -82,8 +86,12 @@ class Task:
         self.sources = [each for each in self.inputs if isinstance(each, Source)]
         self._stateful = [each for each in self.operators.values() if isinstance(each, StatefulOperator)]
         self._interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
+        for step in (each for each in spec.steps if each.operator in (MapAsync, MapBatches)):
+            feeding = set(step.upstream(within_task=True))
+            for source in self.sources:
+                source.joins_batches |= source.step in feeding
         self._resume(offsets)
-        self._committed = [each.position for each in self.inputs]
+        self._committed = [each.position for each in self.inputs] if is_committed else []
         self._has_results = False
 
     def step(self) -> bool:
@@ -136,7 +144,7 @@ class Task:
                     changelog = TopicPartition(step.topic, self.context.partition)
                     yield StateChange(changelog, operator.store.backend, changes)
             except StateError as error:
-                raise StateError(f"in step '{step.name}', {error.message}") from error
+                raise StateError(f"in step '{step.name}', {error.message}", advice=error.advice) from error
 
     def _offsets(self) -> dict[TopicPartition, CommittedOffset]:
         steps = {each.step.name: each.frontier.time for each in self._stateful if each.step.role in TIMED}

@@ -35,18 +35,20 @@ class Timeline:
         times = self._times.get(key, [])
         return times[bisect_left(times, earliest) : bisect_right(times, latest)]
 
+    def remove(self, time: int, key: bytes) -> None:
+        self._store.put(timed_key(time, key), None)
+        times = self._times[key]
+        del times[bisect_left(times, time)]
+        self._oldest.set(key, times[0] if times else None)
+        if not times:
+            del self._times[key]
+
     def expire(self, latest: int) -> list[tuple[int, bytes, Any]]:
         """Remove and return the entries up to and including a time, oldest first."""
         expired = []
         for time, key in self._oldest.pop_due(latest):
             expired.append((time, key, self.get(time, key)))
-            self._store.put(timed_key(time, key), None)
-            times = self._times[key]
-            del times[0]
-            if times:
-                self._oldest.set(key, times[0])
-            else:
-                del self._times[key]
+            self.remove(time, key)
         return expired
 
     def _index(self, time: int, key: bytes) -> None:

@@ -16,6 +16,9 @@ class Timers:
     def __len__(self) -> int:
         return len(self._due)
 
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._due)
+
     def set(self, key: bytes, time: int | None) -> None:
         """Replace the key's timer. None cancels it."""
         if time is None:

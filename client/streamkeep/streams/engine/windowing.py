@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 from typing import Any
@@ -16,29 +17,38 @@ from streamkeep.streams.engine.reducers import Fail, Reducer
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.store import split_timed_key, timed_key
 from streamkeep.streams.engine.watermarks import Mark
-from streamkeep.streams.times import NO_TIME
+from streamkeep.streams.times import END_OF_TIME, NO_TIME
 from streamkeep.streams.windows import Window, WindowSpec
 
 Result = tuple[bytes, int, int, Any, int]
 """Key, start, end and state of a window, and the time that its result carries."""
 
 
-class WindowOperator(StatefulOperator):
+class WindowOperator(StatefulOperator, ABC):
     """A window closes when time reaches its end plus the grace period."""
 
     def __init__(self, step: Step, context: Context, stored_type: Any) -> None:
         super().__init__(step, context, json_codec(stored_type))
         self.reducer: Reducer = step.config.reducer
         self.window: WindowSpec = step.config.window
-        self.last_end = NO_TIME
-        """The latest end of an open window, for `finish`."""
         self.late: Operator | None = None
         self.delay_ms = self.window.grace_ms + (self.window.size_ms if self.window.emits_updates else 0)
 
+    @abstractmethod
+    def open_ends(self, latest: int) -> Iterable[int]:
+        """The ends of the open windows, except those that only a record later than `latest` can open."""
+
+    def close_future(self) -> None:
+        """Emit and forget the windows that are still open, without moving time."""
+        self.on_time(END_OF_TIME)
+
     def finish(self) -> None:
-        """Time moves just far enough to close every window, so that a later run can open the next ones."""
-        self.frontier.time = max(self.frontier.time, self.last_end + self.window.grace_ms)
+        """Time moves just far enough to close every window, so that a later run can open the next ones.
+        It does not follow windows in the future: one wrong clock would make all later records late."""
+        last_end = max(self.open_ends(self.context.environment.latest_time()), default=NO_TIME)
+        self.frontier.time = max(self.frontier.time, last_end + self.window.grace_ms)
         self.on_time(self.frontier.time)
+        self.close_future()
 
     def emit_results(self, results: Sequence[Result], *, final: bool) -> None:
         """Emit them if they are of the kind that the user asked for."""
@@ -129,9 +139,8 @@ class FixedWindows(WindowOperator):
     def holds_results(self) -> bool:
         return bool(self._starts)
 
-    def finish(self) -> None:
-        self.last_end = max(self._starts, default=NO_TIME) + self.window.size_ms
-        super().finish()
+    def open_ends(self, latest: int) -> Iterable[int]:
+        return (start + self.window.size_ms for start in self._starts if start <= latest)
 
     def _load(self, start: int, key: bytes) -> Any:
         """The entry of a window that is about to change."""

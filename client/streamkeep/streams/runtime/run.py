@@ -67,7 +67,7 @@ class Run:
                 resources.callback(on_loop, table.close)
                 on_loop(table.start)
             ending = Ending(self._client, deployment, self._stopping) if to_end else None
-            environment = self._environment(deployment.layout)
+            environment = self._environment(deployment.layout, to_end=to_end)
             resources.enter_context(_stopping_on_signals(self._stopping))
             while not self._stopping.is_set():
                 try:
@@ -98,7 +98,7 @@ class Run:
             worker.close()
             on_loop(session.close)
 
-    def _environment(self, layout: Layout) -> Environment:
+    def _environment(self, layout: Layout, *, to_end: bool) -> Environment:
         return Environment(
             self._options,
             layout.partitions,
@@ -108,6 +108,7 @@ class Run:
             self._async_calls.map,
             self._warn_of_skipped,
             self.metrics,
+            has_end=to_end,
         )
 
     def _warn_of_skipped(self, story: str) -> None:

@@ -68,6 +68,8 @@ class Graph:
         traits: tuple[str, ...] = (),
     ) -> Step:
         """Add a step that is named after its inputs and its action, unless the user has named it."""
+        if not isinstance(name, str):
+            raise TypeError("name= names the step and takes text; call the aggregate something else")
         left, *others = inputs
         for other in others:
             check_same_keys(left.name, left.key, other.name, other.key)

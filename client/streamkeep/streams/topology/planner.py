@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from streamkeep.streams.engine.inputs import Receiver
-from streamkeep.streams.engine.ordering import InOrder
+from streamkeep.streams.engine.ordering import BehindTable, InOrder
 from streamkeep.streams.engine.reducers import Aggregation
 from streamkeep.streams.engine.repartition import CombiningSender, Repartition, Sender
 from streamkeep.streams.engine.step import STATEFUL, TIMED, Role, Step
@@ -84,7 +84,7 @@ class _Planner:
         source = earlier = self._keyed(step, source, name)
         while earlier.role in _KEEPS_ORDER:
             earlier = earlier.inputs[0]
-        return source if earlier.role in (Role.SOURCE, Role.ORDER) else self._buffer(name, source)
+        return source if earlier.role in (Role.SOURCE, Role.ORDER) else self._buffer(InOrder, name, source)
 
     def _behind_table(self, step: Step, stream: Step, table: Step) -> Step:
         """A task reads a table's topic ahead of the stream. For a computed table the stream has to wait."""
@@ -99,11 +99,11 @@ class _Planner:
                 "which has no order in time",
                 advice="Join the stream with one of the tables, and the result with the other.",
             )
-        return self._buffer(f"{step.name}.waiting", stream, table)
+        return self._buffer(BehindTable, f"{step.name}.waiting", stream, table)
 
-    def _buffer(self, name: str, *inputs: Step) -> Step:
+    def _buffer(self, operator: type[InOrder], name: str, *inputs: Step) -> Step:
         return self.graph.stateful(
-            Role.ORDER, "in_order", inputs, InOrder, None, name=name, value=inputs[0].value
+            Role.ORDER, "in_order", inputs, operator, None, name=name, value=inputs[0].value
         )
 
 
