@@ -133,7 +133,11 @@ def test_a_run_ends_behind_its_own_topics_and_closes_windows_that_end_in_the_fut
 @pytest.mark.parametrize(("guarantee", "copies"), [("exactly_once", 1), ("at_least_once", 2)])
 @pytest.mark.parametrize("build", [lambda stream: stream.count(), lambda stream: stream])
 def test_a_failed_commit_repeats_at_most_results(cluster, topic, monkeypatch, *, guarantee, copies, build):
-    async def fail_once(session, _commit):
+    commit_really = Session.commit
+
+    async def fail_once(session, commit):
+        if not any(at.offset for at in commit.offsets.values()):
+            return await commit_really(session, commit)
         monkeypatch.undo()
         await session._plain.flush()
         raise TransactionAbortedError("staged")
@@ -180,9 +184,48 @@ def test_another_program_cannot_take_the_name(cluster, topic):
 
 
 @pytest.mark.parametrize(
+    ("guarantee", "build", "expected"),
+    [
+        ("exactly_once", lambda words: words, [b"a", b"a"]),
+        ("at_least_once", lambda words: words, [b"a", b"a"]),
+        ("exactly_once", lambda words: words.key_by(str).count(), [b"1", b"2"]),
+    ],
+)
+def test_an_application_keeps_its_place_when_its_offsets_expire(cluster, topic, guarantee, build, expected):
+    app = App(topic, guarantee=guarantee)
+    build(app.stream(topic, value=str)).to(f"{topic}-out")
+    with Admin(cluster.bootstrap) as admin:
+        send(cluster, topic, "a", partition=0)
+        app.run(cluster.bootstrap, until="end")
+        admin.delete_groups([topic]).values_or_raise()
+        send(cluster, topic, "a", partition=1)
+        app.run(cluster.bootstrap, until="end")
+        offsets = admin.list_group_offsets([topic]).values_or_raise()[topic]
+    assert [each.value for each in cluster.records(f"{topic}-out")] == expected
+    assert [offsets[topic, partition].offset for partition in (0, 1)] == [1, 1]
+
+
+def test_an_input_that_is_created_again_is_read_from_its_beginning(cluster, topic):
+    app = App(topic)
+    app.stream(topic).to(f"{topic}-out")
+    send(cluster, topic, "old", partition=0)
+    app.run(cluster.bootstrap, until="end")
+    with Admin(cluster.bootstrap) as admin:
+        admin.delete_topic(topic)
+        admin.create_topic(topic, partitions=2)
+    send(cluster, topic, "new", partition=0)
+    assert app.run(cluster.bootstrap, until="end").written == 1
+
+
+def lose_offsets(admin, topic):
+    admin.delete_groups([topic])
+    admin.delete_topic(f"{topic}.offsets")
+
+
+@pytest.mark.parametrize(
     ("damage", "error"),
     [
-        (lambda admin, topic: admin.delete_groups([topic]), StateError),
+        (lose_offsets, StateError),
         (lambda admin, topic: admin.delete_topic(f"{topic}.{topic}.count.state"), TopologyError),
         (lambda admin, topic: admin.delete_records({(topic, 0): -1}), OffsetOutOfRangeError),
     ],

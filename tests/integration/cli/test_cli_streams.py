@@ -41,12 +41,12 @@ def test_an_application_is_run_stopped_shown_and_reset(streamctl, tmp_path):
     assert [each["lag"] for each in data("lag")["partitions"] if each["topic"] == "seen-in"] == [0]
     assert "seen-in (1 partition)" in data("show")["topology"]
     assert "it has seen-in.count" in streamctl("streams", "reset", "seen", "--step", "x", expect=3).err
-    assert len(data("reset", "--dry-run")) == 3
+    assert len(data("reset", "--dry-run")) == 4
     assert data("reset", "--step", "seen-in.count") == [
         "seen.seen-in.count.keyed",
         "seen.seen-in.count.state",
     ]
-    assert data("reset") == ["seen.about"]
+    assert data("reset") == ["seen.offsets", "seen.about"]
     streamctl("streams", "show", "seen", expect=3)
     streamctl("streams", "lag", "seen", expect=3)
 

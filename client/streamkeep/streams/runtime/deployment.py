@@ -11,6 +11,7 @@ from streamkeep.client import Client
 from streamkeep.streams.engine.step import STATEFUL, Role
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.options import Options
+from streamkeep.streams.runtime import offset_copies
 from streamkeep.streams.runtime.registry import Registry
 from streamkeep.streams.runtime.retention import RetentionWarnings, result_settings
 from streamkeep.streams.runtime.state_directory import TOMBSTONE_RETENTION_MS
@@ -61,7 +62,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     """Raises TopologyError before it has changed anything."""
     admin, registry = Admin(client), Registry(client, graph.app)
     stored = await registry.about()
-    others = {registry.topic: _COMPACTED} | (
+    others = {registry.topic: _COMPACTED, offset_copies.offsets_topic(graph.app): offset_copies.SETTINGS} | (
         {options.dead_letter_topic: {}} if options.dead_letter_topic else {}
     )
     named = [*(step.topic for step in graph.steps if step.topic), *graph.global_topics, *others]

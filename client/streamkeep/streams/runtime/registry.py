@@ -12,6 +12,7 @@ from streamkeep.client import Client
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.runtime.loading import TopicCopy
+from streamkeep.streams.runtime.offset_copies import offsets_topic
 from streamkeep.streams.topology.about import VERSION, About
 from streamkeep_common.errors import GroupNotEmptyError, UnknownGroupError, UnknownTopicError
 from streamkeep_proto.v1.groups_pb2 import MemberInfo
@@ -70,6 +71,8 @@ class Registry:
                 f"application '{self._app}' is running in {len(members)} process(es)", advice="Stop it first."
             )
         topics = [topic for topic, each in about.internal.items() if not steps or each.step in steps]
+        if not steps:
+            topics.append(offsets_topic(self._app))
         if not validate_only:
             for topic in topics:
                 with suppress(UnknownTopicError):

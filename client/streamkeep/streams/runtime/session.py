@@ -20,6 +20,7 @@ from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.deployment import Deployment
 from streamkeep.streams.runtime.loading import high_watermarks, restore
 from streamkeep.streams.runtime.member import Member
+from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -37,6 +38,7 @@ class Restored(NamedTuple):
 
     backends: dict[str, Backend]
     offsets: dict[TopicPartition, CommittedOffset]
+    is_committed: bool
 
 
 class Session:
@@ -70,6 +72,7 @@ class Session:
                 client, transactional_id=f"{options.name}-{client.rng.randbytes(8).hex()}"
             )
         self._directory = directory
+        self._copies = OffsetCopies(client, options.name)
         self._unacknowledged: list[Deliveries] = []
         self._restoring: dict[TaskSpec, asyncio.Task[Restored]] = {}
         self._repartition_topics = {step.topic for step in steps if step.role is Role.RECEIVE}
@@ -110,6 +113,7 @@ class Session:
         # The order matters. Once the offsets are stable, the last owner's transaction is decided, and all
         # its records are below the high watermarks. The last stable offset might still be before them.
         committed = await self.member.committed(spec.inputs)
+        offsets = await self._copies.fill(committed)
         ends = await high_watermarks(self.client, spec.changelogs)
         with ExitStack() as opened:
             backends = {}
@@ -119,18 +123,19 @@ class Session:
                     closing(self._directory.open(each, topic.topic_id, end))
                 )
             await restore(self.client, backends, ends, self.environment.metrics)
-            if not any(committed.values()) and any(backend.offset for backend in backends.values()):
+            if not offsets and any(backend.offset for backend in backends.values()):
                 raise StateError(
-                    f"{spec.changelogs[0]} has state, but its offsets were deleted or have expired",
+                    f"{spec.changelogs[0]} has state, but its offsets or its input were deleted",
                     advice=f"Records would be counted twice. "
                     f"Start anew: streamctl streams reset {self.environment.options.name}",
                 )
-            starts = await self.member.beginning_offsets(each for each in spec.inputs if not committed[each])
-            offsets = {each: committed[each] or CommittedOffset(starts[each]) for each in spec.inputs}
+            starts = await self.member.beginning_offsets(each for each in spec.inputs if each not in offsets)
+            offsets |= {each: CommittedOffset(start) for each, start in starts.items()}
             for each, start in offsets.items():
                 await self.member.start_at(each, start.offset)
             opened.pop_all()
-        return Restored({each.topic: backend for each, backend in backends.items()}, offsets)
+        by_topic = {each.topic: backend for each, backend in backends.items()}
+        return Restored(by_topic, offsets, is_committed=all(committed.values()))
 
     # --- writing ---
 
@@ -144,13 +149,16 @@ class Session:
             await self.write_ahead(commit.writes)
         while self._unacknowledged:
             await self._unacknowledged.pop()
+        copies = self._copies.as_write(commit.offsets)
         if self._transactional is None:
             await self.member.commit(commit.offsets)
+            await (await self._send(self._plain, copies))
             return []
         async with self._transactional.transaction(self.member) as transaction:
             transaction.commit_offsets(self.member, commit.offsets)
             state = [await self._send(self._transactional, change.as_write()) for change in commit.state]
-            for sent in state + [await self._send(self._transactional, write) for write in commit.writes]:
+            others = [await self._send(self._transactional, write) for write in (*commit.writes, copies)]
+            for sent in state + others:
                 await sent  # A record that is refused raises its own error here, not that of the abort.
         self._consumed |= {
             each: at.offset for each, at in commit.offsets.items() if each.topic in self._repartition_topics

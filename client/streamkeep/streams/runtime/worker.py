@@ -180,7 +180,12 @@ class Worker:
         with ExitStack() as unowned:
             for backend in (each for restored in ready.values() for each in restored.backends.values()):
                 unowned.callback(backend.close)
-            started = {spec: Task(spec, self._environment, *restored) for spec, restored in ready.items()}
+            started = {
+                spec: Task(
+                    spec, self._environment, each.backends, each.offsets, is_committed=each.is_committed
+                )
+                for spec, each in ready.items()
+            }
             unowned.pop_all()
         if started:
             self.restoring = [spec for spec in self.restoring if spec not in started]

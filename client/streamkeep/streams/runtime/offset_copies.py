@@ -1,0 +1,84 @@
+"""Copies of an application's committed offsets, in the compacted topic `<app>.offsets`.
+
+A group's offsets expire while it has no members, and an application that was stopped for that long would
+process everything again. A copy is used only where the group has no offset.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from streamkeep.client import Client
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.store import MemoryBackend
+from streamkeep.streams.errors import StateError
+from streamkeep.streams.metrics import Metrics
+from streamkeep.streams.runtime.loading import high_watermarks, restore
+from streamkeep.topic_partition import TopicPartition
+
+# The active segment is never compacted, and each commit leaves a marker that stays as long as a tombstone.
+SETTINGS = {"cleanup_policy": "compact", "segment_bytes": "1MiB", "delete_retention_ms": "60s"}
+
+
+def offsets_topic(app: str) -> str:
+    return f"{app}.offsets"
+
+
+class _Copy(msgspec.Struct):
+    topic_id: bytes
+    offset: int
+    metadata: str
+
+
+class OffsetCopies:
+    """A copy holds for one topic id, so a topic that was deleted and created again has none."""
+
+    def __init__(self, client: Client, app: str) -> None:
+        self._client = client
+        self._log = TopicPartition(offsets_topic(app), 0)
+        self._topic_ids: dict[TopicPartition, bytes] = {}
+
+    async def fill(
+        self, committed: Mapping[TopicPartition, CommittedOffset | None]
+    ) -> dict[TopicPartition, CommittedOffset]:
+        """The offsets that the group has, and the copies of the others. Call it before `as_write`."""
+        for each in committed:
+            topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)
+            self._topic_ids[each] = topic.topic_id
+        found = {each: at for each, at in committed.items() if at is not None}
+        missing = committed.keys() - found.keys()
+        return found | await self._read(missing) if missing else found
+
+    def as_write(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Write:
+        copies = (_Copy(self._topic_ids[each], at.offset, at.metadata) for each, at in offsets.items())
+        values = list(map(msgspec.json.encode, copies))
+        return Write(self._log.topic, list(map(_key, offsets)), values, partition=self._log.partition)
+
+    async def _read(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
+        rows = MemoryBackend()
+        await restore(
+            self._client, {self._log: rows}, await high_watermarks(self._client, [self._log]), Metrics()
+        )
+        try:
+            copies = {
+                each: msgspec.json.decode(rows[_key(each)], type=_Copy)
+                for each in partitions
+                if _key(each) in rows
+            }
+        except msgspec.DecodeError as error:
+            raise StateError(
+                f"topic '{self._log.topic}' cannot be read: {error}",
+                advice="Only the application may write this topic. `streamctl streams reset` starts it anew.",
+            ) from error
+        return {
+            each: CommittedOffset(copy.offset, copy.metadata)
+            for each, copy in copies.items()
+            if copy.topic_id == self._topic_ids[each]
+        }
+
+
+def _key(partition: TopicPartition) -> bytes:
+    return str(partition).encode()
