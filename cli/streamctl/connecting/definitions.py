@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 import tomllib
 from collections.abc import Sequence
@@ -54,8 +55,16 @@ def _from_pairs(connector: str, pairs: Sequence[str]) -> Definition:
 
 def _default_name(connector: str, settings: dict[str, Any]) -> str:
     """The same command in the same directory goes on from its offsets, and another has its own."""
-    digest = hashlib.sha256(ascii((Path.cwd(), sorted(settings.items()))).encode()).hexdigest()
+    identity = sorted((name, _normalized(value)) for name, value in settings.items())
+    digest = hashlib.sha256(ascii((Path.cwd(), identity)).encode()).hexdigest()
     return f"{re.sub('[^A-Za-z0-9]+', '-', connector).strip('-')[:80]}-{digest[:8]}"
+
+
+def _normalized(value: object) -> object:
+    """`in`, `in/` and `./in` are one folder, and the order of topics or tables makes no difference."""
+    if isinstance(value, list):
+        return sorted(value, key=repr)
+    return os.path.relpath(value) if isinstance(value, str) and value else value
 
 
 def _value(setting: Setting, text: str) -> object:

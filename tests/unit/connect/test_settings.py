@@ -1,6 +1,7 @@
 import re
 from dataclasses import dataclass
 from importlib.metadata import EntryPoint
+from pathlib import Path
 from typing import Literal
 
 import pytest
@@ -166,3 +167,13 @@ def test_a_setting_that_an_error_asks_for_keeps_the_name_and_so_the_offsets(comm
     connector, *pairs = command.split()
     plain, mended, another = (load(connector, [*pairs, *more]).name for more in ([], [remedy], [other]))
     assert plain == mended != another
+
+
+def test_another_spelling_of_the_same_command_keeps_the_name():
+    paths = ["out", "out/", "./out", Path.cwd() / "out"]
+    names = {
+        load("files-sink", [f"path={path}", f"topics={topics}"]).name
+        for path in paths
+        for topics in ("a,b", "b,a")
+    }
+    assert len(names) == 1
