@@ -28,7 +28,6 @@ from streamkeep_common.errors import (
     StreamkeepError,
     TimedOutError,
     UnavailableError,
-    UnsupportedFeatureError,
     from_rpc,
 )
 from streamkeep_common.methods import GET_METADATA
@@ -60,7 +59,8 @@ _NOBODY = {"Connection refused": "connection refused", "Domain name not found": 
 _SILENT = "before receiving SETTINGS"
 _STRANGER = "Failed parsing HTTP/2"
 """What is in gRPC's words where a connection is taken and nothing comes, or something that is no gRPC."""
-_ELSEWHERE = (RemovedError, ClusterMismatchError, UnsupportedFeatureError)
+_ELSEWHERE = (RemovedError, ClusterMismatchError, NotACoordinatorError)
+"""About the process that was asked. A feature level that is too low is the cluster's, and so final."""
 
 
 class Whom(Enum):

@@ -18,6 +18,7 @@ from streamkeep.groups.offsets import (
 )
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition, topic_partitions_of
 from streamkeep_common.errors import GroupLoadingError, StreamkeepError, raise_if_error
+from streamkeep_common.image.features import GROUPS_FEATURE_LEVEL
 from streamkeep_common.methods import DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_proto.v1.groups_pb2 import (
@@ -42,7 +43,10 @@ class GroupAdmin(DescribingAdmin):
         return await call_with_retries(self._list_groups, clock=clock, rng=rng, policy=policy)
 
     async def _list_groups(self) -> list[GroupListing]:
-        brokers = [each.address for each in (await self.describe_cluster()).brokers if not each.fenced]
+        cluster = await self.describe_cluster()
+        if cluster.feature_level < GROUPS_FEATURE_LEVEL:  # Its brokers may not know the request.
+            return []
+        brokers = [each.address for each in cluster.brokers if not each.fenced]
         found = await asyncio.gather(*map(self._groups_of, brokers))
         by_name = {group.group: group for groups in found for group in groups}
         return [by_name[name] for name in sorted(by_name)]

@@ -34,7 +34,7 @@ class ClusterMismatchError(StreamkeepError):
 
 class UnsupportedFeatureError(StreamkeepError):
     code = errors_pb2.UNSUPPORTED_FEATURE
-    advice = "Upgrade this process to a version that knows the feature."
+    advice = "Upgrade what is too old for the feature: a process, or the cluster's feature level."
 
 
 class NoQuorumError(StreamkeepError):
