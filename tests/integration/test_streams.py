@@ -217,6 +217,18 @@ def test_an_input_that_is_created_again_is_read_from_its_beginning(cluster, topi
     assert app.run(cluster.bootstrap, until="end").written == 1
 
 
+def test_input_that_expires_together_with_the_offsets_is_not_skipped_unnoticed(cluster, topic):
+    app = App(topic)
+    app.stream(topic).to(f"{topic}-out")
+    app.run(cluster.bootstrap, until="end")
+    send(cluster, topic, "lost kept", partition=0)
+    with Admin(cluster.bootstrap) as admin:
+        admin.delete_groups([topic]).values_or_raise()
+        admin.delete_records({(topic, 0): 1}).values_or_raise()
+    with pytest.raises(OffsetOutOfRangeError):
+        app.run(cluster.bootstrap, until="end")
+
+
 def lose_offsets(admin, topic):
     admin.delete_groups([topic])
     admin.delete_topic(f"{topic}.offsets")

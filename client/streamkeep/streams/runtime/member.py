@@ -52,7 +52,7 @@ class Member(LoopConsumer):
         fetcher = self._running()
         reader = fetcher.readers.get(partition)
         if reader is not None:
-            if reader.position != offset:
+            if reader.position != offset or reader.begins_anywhere:  # Lost input must not be skipped.
                 fetcher.seek(reader, offset)
             # Transactions refuse the offset of a regained partition until the program has read from it
             # again. A task commits its time for quiet partitions too.
