@@ -55,6 +55,14 @@ def test_the_transcript_leaves_the_password_nowhere(operator, home):
     assert "broker.key" in shown and "PRIVATE KEY" not in shown
 
 
+def test_other_users_of_the_machine_can_read_no_record_and_no_verifier(operator, home):
+    stored = [
+        path for path in (home / "secure").glob("*/**/*") if path.is_file() and "logs" not in path.parts
+    ]
+    assert any(b"one apple" in path.read_bytes() for path in stored)
+    assert [path for path in stored if path.stat().st_mode & 0o007] == []
+
+
 def test_a_generated_client_logs_in_as_the_guide_says(operator):
     (program,) = (block for block in blocks("docs/clients.md") if block.title == "login.py")
     assert operator.shell(f".venv/bin/python {operator.write(program)}") == "User:shop\n"

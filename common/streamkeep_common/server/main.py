@@ -22,6 +22,7 @@ from streamkeep_common.security.networks import server_network
 from streamkeep_common.server import command_line, logs, process
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import Origin, SettingsTable
+from streamkeep_common.settings.listeners import ListenerSettings
 
 _logger = logging.getLogger(__name__)
 
@@ -41,6 +42,8 @@ class ServerSettings(Protocol):
     def longest_stop_ms(self) -> int: ...
     @property
     def peer_tls(self) -> Tls | None: ...
+    @property
+    def all_listeners(self) -> tuple[ListenerSettings, ...]: ...
 
 
 S_contra = TypeVar("S_contra", contravariant=True)
@@ -79,6 +82,8 @@ def main(
     logs.configure(level=settings.log_level, log_format=logs.LogFormat(settings.log_format))
     for warning in warnings:
         _logger.warning("%s", warning)
+    if any(each.serves_tls for each in settings.all_listeners):
+        _keep_files_from_other_users()
     metrics = Metrics()
 
     def make(on_failure: process.OnFailure) -> process.Component:
@@ -103,6 +108,11 @@ def main(
         stop_timeout_s=settings.longest_stop_ms / 1000,
         debug=settings.log_level == "debug",
     )
+
+
+def _keep_files_from_other_users() -> None:
+    """Records, password verifiers and the audit log: only the owner and the group may read new files."""
+    os.umask(os.umask(0o777) | 0o007)
 
 
 def _replace_closed_streams() -> None:
