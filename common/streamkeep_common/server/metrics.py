@@ -10,12 +10,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final, cast
 
-from streamkeep_common.server.lean_import import lean_import
-
-# The library's own HTTP server and client take 2 MiB.
-with lean_import("prometheus_client", without=("http.server", "urllib.request", "wsgiref.simple_server")):
-    from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, ProcessCollector
-    from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, ProcessCollector
+from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 __all__ = ["Counter", "Gauge", "Histogram", "Metrics", "MetricsEndpoint"]
 
