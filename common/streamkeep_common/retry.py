@@ -11,8 +11,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from tenacity import AsyncRetrying, RetryCallState, retry_if_exception
-
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams.clock import Clock
 
@@ -74,6 +72,8 @@ async def call_with_retries(
 
     Errors that are not `retriable` are raised at once. How long one attempt may take is up to `call`.
     """
+    from tenacity import AsyncRetrying, RetryCallState, retry_if_exception  # Coordinators save 0.5 MiB.
+
     backoff = Backoff(policy, rng)
     deadline = clock.monotonic() + policy.budget_ms / 1_000
 

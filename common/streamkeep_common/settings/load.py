@@ -7,7 +7,6 @@ where to look."""
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 from pathlib import Path
@@ -104,6 +103,8 @@ def _is_service_link(name: str, value: str) -> bool:
 
 
 def _contents(file: Path) -> dict[str, Any]:
+    import tomllib  # A server without a settings file saves its memory.
+
     try:
         return tomllib.loads(text_of(file.read_bytes()))
     except OSError as error:
