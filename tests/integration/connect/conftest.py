@@ -1,9 +1,11 @@
 import itertools
+from unittest import mock
 
 import pytest
 
 from streamkeep import Producer
 from streamkeep.testing import Cluster
+from streamkeep_broker.groups import divisions
 from tests.integration.connect import samples
 
 _numbers = itertools.count()
@@ -11,7 +13,9 @@ _numbers = itertools.count()
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(broker_settings={"group_grace_ms": "0", "compaction_check_ms": "100"}) as started:
+    """A sink's group has one member here, so the broker need not wait for others to gather."""
+    settings = {"group_grace_ms": "0", "compaction_check_ms": "100"}
+    with mock.patch.object(divisions, "GATHER_S", 0), Cluster(broker_settings=settings) as started:
         yield started.aio
 
 

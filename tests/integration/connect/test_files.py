@@ -10,17 +10,10 @@ from streamkeep import Admin, Producer
 from streamkeep.connect import Refused
 from streamkeep.connect.connectors.files.reading import text_reader
 from streamkeep.connect.testing import kill_at_every_await, run_once, running
-from streamkeep.testing import Cluster
 from tests.integration.documents import Typist
 from tests.waiting import until
 
 _numbers = itertools.count()
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(broker_settings={"group_grace_ms": "0"}) as started:
-        yield started.aio
 
 
 def source(folder, **config):
