@@ -33,9 +33,7 @@ def client_network(tls: Tls | None, credentials: Credentials | None, client_id: 
     return network
 
 
-def server_network(tls: Tls | None) -> Network:
+def server_network(tls: Tls) -> Network:
     """gRPC for a server that calls others with these files. Raises OSError if they are unusable."""
-    if tls is None:
-        return GrpcNetwork()
     contexts = TlsContexts(tls)
     return TlsNetwork(GrpcNetwork(contexts), contexts, RefusalLog(_logger).warn)

@@ -6,22 +6,18 @@ same form; values given as `extra` get names of their own in the line. The only 
 
 from __future__ import annotations
 
+import json
 import logging
 import sys
+from collections.abc import Callable
 from datetime import UTC, datetime
 from enum import Enum
-from typing import Any, TextIO, cast
+from functools import partial
+from typing import Any, Final, TextIO, cast
 
-# structlog imports rich when it finds it, which costs a server 4 MiB and a third of its start: hide it.
-if "rich" in sys.modules:
-    import structlog
-else:
-    sys.modules["rich"] = cast(Any, None)
-    import structlog
+_NOT_EXTRA: Final = {*vars(logging.makeLogRecord({})), "message", "asctime"}
 
-    del sys.modules["rich"]
-
-from structlog.typing import EventDict, Processor, WrappedLogger
+_Render = Callable[[dict[str, Any]], str]
 
 
 class LogFormat(Enum):
@@ -35,40 +31,43 @@ def configure(
     """Send what is at `level` (debug, info, warning, error) or above to `stream` (stderr), nowhere else."""
     out = sys.stderr if stream is None else stream
     handler = logging.StreamHandler(out)
+    is_console = log_format is LogFormat.CONSOLE
     handler.setFormatter(
-        structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=[structlog.stdlib.ExtraAdder()],
-            processors=[
-                _add_origin,
-                structlog.stdlib.ProcessorFormatter.remove_processors_meta,
-                *_renderers(log_format, out),
-            ],
-        )
+        _Formatter(_console_renderer(out) if is_console else partial(json.dumps, default=str))
     )
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(level.upper())
 
 
-def _renderers(log_format: LogFormat, stream: TextIO) -> list[Processor]:
-    if log_format is LogFormat.CONSOLE:
-        return [
-            structlog.dev.ConsoleRenderer(
-                colors=stream.isatty(), exception_formatter=structlog.dev.plain_traceback
-            )
-        ]
-    return [structlog.processors.format_exc_info, structlog.processors.JSONRenderer(default=str)]
+class _Formatter(logging.Formatter):
+    """When, how grave and where come first in the line, in this order."""
+
+    def __init__(self, render: _Render) -> None:
+        super().__init__()
+        self._render = render
+
+    def format(self, record: logging.LogRecord) -> str:
+        moment = datetime.fromtimestamp(record.created, UTC)
+        event = {
+            "timestamp": moment.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+            "level": record.levelname.lower(),
+            "logger": record.name,
+            "event": record.getMessage(),
+            **{name: value for name, value in vars(record).items() if name not in _NOT_EXTRA},
+        }
+        if record.exc_info:
+            event["exception"] = self.formatException(record.exc_info)
+        return self._render(event)
 
 
-def _add_origin(_logger: WrappedLogger, _name: str, event: EventDict) -> EventDict:
-    """When, how grave and where: first in the line, in this order."""
-    record: logging.LogRecord = event["_record"]
-    moment = datetime.fromtimestamp(record.created, UTC)
-    origin: EventDict = {
-        "timestamp": moment.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
-        "level": record.levelname.lower(),
-        "logger": record.name,
-        "event": event.pop("event"),
-    }
-    origin.update(event)
-    return origin
+def _console_renderer(stream: TextIO) -> _Render:
+    """structlog takes 1 MiB, so only this format loads it; rich, which it would import, takes 4 MiB more."""
+    hides_rich = "rich" not in sys.modules
+    if hides_rich:
+        sys.modules["rich"] = cast(Any, None)
+    from structlog.dev import ConsoleRenderer
+
+    if hides_rich:
+        del sys.modules["rich"]
+    return partial(ConsoleRenderer(colors=stream.isatty()), None, "")

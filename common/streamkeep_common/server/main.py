@@ -16,9 +16,9 @@ from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams import Clock, Disk, Network, Workers
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.seams.real.disk import RealDisk
+from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.seams.real.workers import RealWorkers
 from streamkeep_common.seams.tls.files import Tls
-from streamkeep_common.security.networks import server_network
 from streamkeep_common.server import command_line, logs, process
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import Origin, SettingsTable
@@ -92,7 +92,7 @@ def main(
             clock=RealClock(),
             rng=random.SystemRandom(),
             disk=RealDisk(),
-            network=server_network(settings.peer_tls),
+            network=_network(settings.peer_tls),
             workers=RealWorkers(),
             metrics=metrics,
             on_failure=on_failure,
@@ -108,6 +108,14 @@ def main(
         stop_timeout_s=settings.longest_stop_ms / 1000,
         debug=settings.log_level == "debug",
     )
+
+
+def _network(tls: Tls | None) -> Network:
+    if tls is None:
+        return GrpcNetwork()
+    from streamkeep_common.security.networks import server_network  # a plaintext server saves its memory
+
+    return server_network(tls)
 
 
 def _keep_files_from_other_users() -> None:

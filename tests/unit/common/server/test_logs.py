@@ -85,6 +85,13 @@ def test_people_get_text_without_colours_when_it_is_no_terminal() -> None:
     assert "\x1b" not in out.getvalue()
 
 
+def test_people_get_the_traceback_too() -> None:
+    out = io.StringIO()
+    logs.configure(log_format=logs.LogFormat.CONSOLE, stream=out)
+    logging.getLogger("a").error("failed", exc_info=LookupError("no such thing"))
+    assert out.getvalue().endswith("\nLookupError: no such thing\n")
+
+
 def test_rich_is_never_loaded() -> None:
     program = (
         "import logging, sys; from streamkeep_common.server import logs, metrics, process; "
