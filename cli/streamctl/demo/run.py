@@ -106,7 +106,8 @@ async def temporary_cluster(clock: Clock) -> AsyncIterator[Supervisor]:
         await _start(supervisor)
         try:
             took_s = clock.monotonic() - began_s
-            note(f"{COORDINATORS} coordinators and {BROKERS} brokers are ready after {took_s:.1f} s.")
+            servers = f"{COORDINATORS} coordinators and {BROKERS} brokers"
+            note(f"{servers} are ready after {took_s:.1f} s, in plaintext on loopback.")
             yield supervisor
         finally:
             await supervisor.stop()
