@@ -1,4 +1,4 @@
-"""The task is killed at each await of its first start in turn."""
+"""The task is killed at each await of its first start, and of a later one, in turn."""
 
 from contextlib import asynccontextmanager
 
@@ -19,6 +19,27 @@ async def test_each_row_is_copied_once_and_no_slot_is_left_behind(streamkeep_clu
         assert capture.history().split() == [f"r{n}" for n in range(1, 21)]
         await capture.delete()
         assert db.sql(SLOT) == []
+
+    kills = await kill_at_every_await(streamkeep_cluster.bootstrap, scenario)
+    print(f"killed at {kills} awaits")
+    assert kills > 20
+
+
+@pytest.mark.timeout(600)
+async def test_each_change_is_streamed_once_and_a_truncated_table_is_copied_once(streamkeep_cluster, db):
+    db.sql(ITEMS, "create table other (id int primary key)")
+
+    @asynccontextmanager
+    async def scenario():
+        capture = Capture(streamkeep_cluster, db)
+        capture.config["tables"].append("other")
+        await capture.run("truncate items, other", fill(1, 2), "insert into other values (1)")
+        db.sql(
+            fill(3, 3), "truncate other; insert into other values (2)", "update items set id = 4 where id = 1"
+        )
+        yield capture.definition
+        assert (capture.history(), capture.history("other")) == ("r1 r2 c3 d1 c4", "r1 d1 r2")
+        await capture.delete()
 
     kills = await kill_at_every_await(streamkeep_cluster.bootstrap, scenario)
     print(f"killed at {kills} awaits")
