@@ -261,6 +261,7 @@ class MemberSession:
         self._outbox.answered(message.commits)
         if message.HasField("assignment"):
             self._program.on_assignment(*self.membership.assign(message.assignment))
+            self.let_go(())  # The host may wait for a partition that it gave and took back before we heard.
         if message.heartbeat:
             self.membership.heard(message.heartbeat)
         if message.HasField("ended") and message.ended.error.code:

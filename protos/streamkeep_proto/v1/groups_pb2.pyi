@@ -18,6 +18,8 @@ HOW A SESSION GOES. A member holds one MemberSession stream to the host.
    number of that assignment. Partitions may be let go of one by one, each with an `owned`. What stays in the list
    is read on without a pause. Partitions come to the next owner the moment that the last one has let go, in a new
    `assignment` there. Assignments that arrive meanwhile replace each other: only the newest counts.
+   The member also sends `owned` at once after each assignment, even if it has nothing to let go of: the host may
+   wait for a partition that it gave and took back before the member heard of it.
 3. It sends a `heartbeat` each `heartbeat_interval_ms`, whatever else it sends; each is answered with its number.
 4. It sends `commit` with the member epoch of its newest assignment. Results come in the order of the commits.
 5. It sends `leave` and waits for `ended`. A program that has taken longer than `max_processing_ms` with what it was

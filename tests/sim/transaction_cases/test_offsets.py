@@ -7,6 +7,7 @@ import pytest
 
 from streamkeep import CommittedOffset, errors
 from streamkeep.serializers import STR
+from streamkeep_broker.transactions.host_calls import HostCalls
 from tests.sim.seed_run import until
 from tests.sim.transaction_cases.stage import play, staged, write_both
 
@@ -136,6 +137,30 @@ def test_the_transaction_of_a_hung_member_is_aborted_before_its_partitions_are_g
         with pytest.raises(errors.TransactionAbortedError, match="removed from its group"):
             await transaction.commit()
 
+    play(story)
+
+
+@pytest.mark.parametrize("joins_after_s", [0.5, 1.5, 2.5, 4])
+def test_a_partition_moves_on_from_a_member_that_was_never_told_of_it(monkeypatch, joins_after_s):
+    """The assignment that gives it waits for an abort, and meanwhile a newer one takes it away again."""
+    abort = HostCalls.abort_for_group
+
+    async def slow_abort(*arguments):
+        await asyncio.sleep(2)
+        await abort(*arguments)
+
+    async def story(stage):
+        await stage.fill(1)
+        staying, client = await stage.member(), stage.client_on("hung")
+        hung = await stage.member(client, session_timeout_ms=1_000)
+        await anext(hung)
+        await write_both(await (await stage.producer("hung", client)).begin_transaction(hung), b"hung")
+        stage.cluster.fabric.cut_both("hung", "broker-1")
+        await stage.sleep(joins_after_s)
+        joining = await stage.member()
+        await until(lambda: len(staying.assignment()) == len(joining.assignment()) == 1, 5, "each has one")
+
+    monkeypatch.setattr(HostCalls, "abort_for_group", slow_abort)
     play(story)
 
 
