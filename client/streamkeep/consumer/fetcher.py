@@ -279,13 +279,9 @@ class Fetcher:
             else:
                 self._fail(reader, answer)
             return
-        _logger.warning(
-            "%s: %s reset from %d to %d",
-            error.message,
-            reader.topic_partition,
-            reader.fetch_offset,
-            answer.offset,
-        )
+        if not reader.begins_anywhere:  # Else it has only found where the log starts.
+            told = "%s: %s reset from %d to %d"
+            _logger.warning(told, error.message, reader.topic_partition, reader.fetch_offset, answer.offset)
         self.moves += 1
         reader.reset(answer.offset)
         self._restart(reader)
