@@ -11,7 +11,9 @@ It needs the extra `streamkeep[streams]`. The guide is docs/streams.md.
 import importlib.util
 
 if importlib.util.find_spec("msgspec") is None:
-    raise ModuleNotFoundError("streamkeep.streams needs: pip install 'streamkeep[streams]'", name="msgspec")
+    raise ModuleNotFoundError(
+        "streamkeep.streams needs: pip install '/path/to/streamkeep[streams]'", name="msgspec"
+    )
 
 from streamkeep.streams.aggregates import Aggregate, collect, count, first, last, least, mean, most, total
 from streamkeep.streams.app import App

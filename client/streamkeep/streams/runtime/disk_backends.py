@@ -112,7 +112,7 @@ class RocksBackend(DiskBackend):
             from rocksdict import Options, Rdict
         except ModuleNotFoundError as error:
             raise StateError(
-                "store='rocksdb' needs an extra", advice="pip install 'streamkeep[rocksdb]'"
+                "store='rocksdb' needs an extra", advice="pip install '/path/to/streamkeep[rocksdb]'"
             ) from error
         try:
             self._database: Any = Rdict(str(directory), Options(raw_mode=True))
