@@ -93,7 +93,7 @@ bench-streams: setup
 # Flights through `streamctl streams run`, compared with pandas: in one process, then in three of which one is
 # killed and one stopped for 20 s. FILE as above.
 streams-flights: setup
-	@$(SYNC) --group flights
+	@$(SYNC) --inexact --group flights
 	$(BIN)/python -m tests.acceptance.streams.flights $(if $(FILE),"$(FILE)")
 
 # Random topologies on real processes, which are killed as brokers are, compared with a plain loop.
@@ -103,13 +103,13 @@ streams-soak: setup
 # Connectors against real PostgreSQL and S3 servers, which it installs (needs micromamba). ONLY=postgres|sql|... is one folder.
 connectors: setup
 	tests/connectors/servers.sh
-	@$(SYNC) --group connectors
+	@$(SYNC) --inexact --group connectors
 	$(BIN)/pytest -q tests/connectors/$(ONLY)
 
 # A shell with a PostgreSQL and an S3 server of its own, for docs/connect-shop.md.
 connect-playground: setup
 	tests/connectors/servers.sh
-	@$(SYNC) --group connectors
+	@$(SYNC) --inexact --group connectors
 	@$(BIN)/python -m tests.connectors.playground
 
 # Rows a second and latency from PostgreSQL to three replicas, beside pg_recvlogical, and into the sql sink.
@@ -124,7 +124,7 @@ pipes: setup
 # A year of departures through six partitions, compared with pandas: make flights FILE=path/to/flights.csv.gz
 flights: setup
 	@test -n "$(FILE)" || { echo "usage: make flights FILE=path/to/flights.csv.gz"; exit 2; }
-	@$(SYNC) --group flights
+	@$(SYNC) --inexact --group flights
 	$(BIN)/python -m tests.acceptance.flights "$(FILE)"
 
 # What the metadata machine costs at 10,000 and 200,000 partitions: rates, pauses, bytes, memory.

@@ -35,17 +35,22 @@ from tests.integration.cluster import Cluster
 SDK = (
     "streamkeep",
     "streamkeep.blocking",
+    "streamkeep.connect",
+    "streamkeep.connect.testing",
     "streamkeep.errors",
     "streamkeep.otel",
     "streamkeep.serializers",
     "streamkeep.serializers.protobuf",
     "streamkeep.serializers.pydantic",
+    "streamkeep.streams",
     "streamkeep.testing",
     "streamkeep_pytest.plugin",
 )
 GIVEN = {
     *("Delivery", "Deliveries", "Record", "ConsumedBatch", "ProducerMetrics", "ConsumerMetrics"),
     *("RecordMetadata", "AsyncCluster", "Serializer", "ClusterError", "MissingExtraError"),
+    *("Transaction", "Stream", "Table", "Windows", "WindowSpec", "Aggregate", "Driver", "Metrics"),
+    *("Context", "Run", "Status"),
 }
 """Users get instances of these, or write classes like them, and make none."""
 METRICS = {"metrics-listen": "127.0.0.1:0"}
@@ -91,14 +96,16 @@ def names_of(name: str, value: Any) -> Iterator[tuple[str, list[str] | None]]:
     if not isinstance(value, type):
         yield name, parameters(value)
         return
-    yield name, None if value.__name__ in GIVEN else parameters(value)
+    is_plain_error = value.__init__ is Exception.__init__  # It has no signature.
+    yield name, None if value.__name__ in GIVEN or is_plain_error else parameters(value)
     for owner in reversed(value.__mro__):
         if owner.__module__.startswith("streamkeep"):
             fields = {*getattr(owner, "__annotations__", {}), *getattr(owner, "__slots__", ())}
             for each in sorted({*fields, *vars(owner)}):
                 if not each.startswith("_"):
                     member = inspect.getattr_static(value, each, None)
-                    yield f"{name}.{each}", parameters(getattr(member, "__func__", member))
+                    method = None if isinstance(member, type) else getattr(member, "__func__", member)
+                    yield f"{name}.{each}", parameters(method)
 
 
 def parameters(called: Any) -> list[str] | None:
