@@ -83,8 +83,8 @@ class Soak:
         stay = [Reader(self.run, f"reader-{number}", forked()) for number in range(READERS)]
         visit = [Reader(self.run, f"visitor-{number}", forked(), visits=True) for number in range(VISITORS)]
         self._places = Places(PARTITIONS)
-        members = [Member(self.run, self._places, f"member-{number}", forked()) for number in range(MEMBERS)]
-        self._readers = [*stay, *visit, *members]
+        self._members = [Member(self.run, self._places, f"member-{n}", forked()) for n in range(MEMBERS)]
+        self._readers = [*stay, *visit, *self._members]
         self._table = Table(
             cluster.bootstrap, forked(), keys=TABLE_KEYS, delete_retention_s=DELETE_RETENTION_S
         )
@@ -120,6 +120,8 @@ class Soak:
         ]
 
     async def _group_read_all(self) -> None:
+        for member in self._members:
+            member.is_catching_up = True
         async with asyncio.timeout(WELL_AGAIN_S):
             while any(read < end for read, end in zip(self._places.read_to, self.run.ends, strict=True)):
                 await asyncio.sleep(LOOK_AGAIN_S)

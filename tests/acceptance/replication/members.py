@@ -15,6 +15,8 @@ from tests.acceptance.replication.places import Places
 GROUP = "history"
 LIFE_S = (2.0, 40.0)
 MAX_PROCESSING_MS = 1_500
+SESSION_TIMEOUTS_MS = (2_000, 4_000)
+"""Each new host waits so long for members that have crashed, and here hosts change every few seconds."""
 BUSY_ODDS = 0.003
 BUSY_S = (0.5, 4.0)
 """Sometimes a program takes so long that its member has to leave."""
@@ -26,6 +28,8 @@ class Member:
     """One after the other under one name."""
 
     def __init__(self, run: Run, places: Places, name: str, rng: random.Random) -> None:
+        self.is_catching_up = False
+        """The faults are over, and it reads without pauses."""
         self._run = run
         self._places = places
         self._name = name
@@ -51,6 +55,7 @@ class Member:
             group=GROUP,
             client_id=self._name,
             max_processing_ms=MAX_PROCESSING_MS,
+            session_timeout_ms=self._rng.choice(SESSION_TIMEOUTS_MS),
             commit_interval_ms=self._rng.choice((None, 200)),
         )
         async with client, consumer:
@@ -70,6 +75,8 @@ class Member:
             reading = self._readings[batch.topic_partition]
             self._places.read(reading, batch.offsets)
             take(self._run, reading, batch)
+            if self.is_catching_up:
+                continue
             if self._rng.random() < BUSY_ODDS:
                 await asyncio.sleep(self._rng.uniform(*BUSY_S))
             if self._rng.random() < COMMIT_ODDS:
