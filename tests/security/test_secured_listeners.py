@@ -1,8 +1,10 @@
 """Limits before authentication, calls between servers, and the settings of listeners."""
 
 import asyncio
+import gc
 import socket
 import ssl
+from contextlib import suppress
 
 import grpc.aio
 import pytest
@@ -220,3 +222,19 @@ async def test_settings_that_would_protect_less_than_they_seem_to_are_refused(wo
     ]:
         with pytest.raises(InvalidSettingError, match=reason):
             world.settings(**overrides)
+
+
+@pytest.mark.parametrize("passes", range(5))
+async def test_a_connection_that_arrives_while_the_listener_stops_is_closed(world, wire, passes):
+    """asyncio takes several passes of its loop to set up a connection that it has accepted."""
+    await world.start()
+    host, port = await port_of(world, wire)
+    stopping = asyncio.create_task(world.listeners.stop(0))
+    for _ in range(passes):
+        await asyncio.sleep(0)
+    with suppress(ConnectionError), socket.create_connection((host, int(port)), timeout=5) as client:
+        await stopping
+        while client.recv(1_000):  # It blocks the loop, so stop() itself must have closed the other end.
+            pass
+    await stopping
+    gc.collect()  # An unclosed transport warns here.

@@ -16,7 +16,7 @@ from typing import Final, cast
 from streamkeep_common.limits import KIB
 from streamkeep_common.seams.network import CallInfo, Headers, Listener, RpcError, Status
 from streamkeep_common.seams.tasks import start_task
-from streamkeep_common.seams.tcp.addresses import accept_on, notice_dead_peer
+from streamkeep_common.seams.tcp.addresses import accept_on, notice_dead_peer, stop_accepting
 from streamkeep_common.seams.tls.accepting import AcceptedConnection, ServerTls
 
 _SCHEME: Final = "unix-abstract:"
@@ -55,8 +55,7 @@ class TlsRelay:
         return CallInfo(client.connection.peer, headers, client.connection)
 
     async def stop(self, grace_s: float) -> None:
-        for server in self._servers:
-            server.close()
+        await stop_accepting(self._servers)
         await self._inner.stop(grace_s)
         while self.clients:
             clients = list(self.clients.values())

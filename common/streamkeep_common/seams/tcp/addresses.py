@@ -83,6 +83,24 @@ async def accept_on(
     return f"{host}:{sockets[0].getsockname()[1]}", servers
 
 
+async def stop_accepting(servers: list[asyncio.Server]) -> None:
+    """Close them. Afterwards the protocol of every accepted connection has had its `connection_made`.
+
+    asyncio sets a connection up in the two passes of the loop after it was accepted, and leaves its socket
+    open if the server is closed in between (CPython issue 109564).
+    """
+    loop = asyncio.get_running_loop()
+    try:
+        if isinstance(loop, asyncio.SelectorEventLoop):
+            for listening in (each for server in servers for each in server.sockets):
+                loop.remove_reader(listening.fileno())
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+    finally:
+        for server in servers:
+            server.close()
+
+
 def bound_sockets(host: str, port: int) -> list[socket.socket]:
     """Listening sockets on all addresses of the host that this machine has, on one port (0 = any).
 

@@ -15,7 +15,7 @@ from streamkeep_common.seams.headers import from_pairs
 from streamkeep_common.seams.messages import parse, serialize_in_pieces
 from streamkeep_common.seams.network import CallInfo, Pieces, RpcError, Service, Status
 from streamkeep_common.seams.serving import Calls
-from streamkeep_common.seams.tcp.addresses import accept_on
+from streamkeep_common.seams.tcp.addresses import accept_on, stop_accepting
 from streamkeep_common.seams.tcp.frames import Frame, FrameError, Kind
 from streamkeep_common.seams.tcp.stream import StreamEnd
 from streamkeep_common.seams.tls.accepting import ServerTls
@@ -172,8 +172,7 @@ class TcpListener:
 
     async def stop(self, grace_s: float) -> None:
         self.is_stopping = True
-        for server in self._servers:
-            server.close()
+        await stop_accepting(self._servers)
         await self._calls.stop(grace_s)
         for stream in self._streams.values():
             stream.drop_after(LAST_FAREWELL_S)
