@@ -67,7 +67,7 @@ class BrokerServices:
         clients = broker_service(
             produce=self.produce,
             fetch=self._fetch,
-            offsets=OffsetsService(partitions=self.partitions),
+            offsets=OffsetsService(partitions=self.partitions, is_in_doubt=lambda: self.session.is_in_doubt),
             producers=self._producers,
             log_dirs=LogDirsService(logs=self.logs),
         )

@@ -9,7 +9,7 @@ from streamkeep.client import Client
 from streamkeep.leader_calls import Asked, ask_leaders
 from streamkeep.topic_partition import TopicPartition
 from streamkeep.user_values import time_to_read_from
-from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.errors import NotLeaderError, StreamkeepError
 from streamkeep_common.methods import DELETE_RECORDS, DESCRIBE_PRODUCERS, LIST_OFFSETS
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
@@ -74,9 +74,23 @@ async def list_offsets(
 
     async def ask(address: str, asked: list[Asked[OffsetQuestion]], call_s: float) -> Sequence[ListedOffset]:
         request = ListOffsetsRequest(partitions=map(_listed, asked), isolation=level)
-        return (await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)).offsets
+        response = await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)
+        if response.leadership_unconfirmed:
+            await _check_still_led(client, [item for item in asked if item.question != "earliest"])
+        return response.offsets
 
     return await ask_leaders(client, questions, ask, timeout_s=timeout_s)
+
+
+async def _check_still_led(client: Client, asked: list[Asked[OffsetQuestion]]) -> None:
+    """A leader that was replaced unawares tells an end below what its successor has acknowledged. If no
+    coordinator answers, it is believed: reading goes on without a quorum."""
+    await client.metadata.learn((item.topic_partition for item in asked), anew=True)
+    view = client.metadata.view
+    for item in (item for item in asked if view.knows(item.topic_partition)):
+        topic, number = item.topic_partition
+        if view.topics[topic].partition(number).leader_epoch > item.leader_epoch:
+            raise NotLeaderError(f"{item.topic_partition} has another leader by now")
 
 
 async def delete_records(

@@ -160,6 +160,28 @@ def test_end_offsets_wait_until_a_new_leader_knows_what_is_acknowledged() -> Non
     with_cluster(story)
 
 
+@pytest.mark.parametrize("breaks_session", [False, True])
+def test_end_offsets_are_not_taken_from_a_leader_that_was_replaced_unawares(breaks_session: bool) -> None:
+    """Who restores state up to that end would miss what the next leader has acknowledged."""
+
+    async def story(cluster: WholeCluster, client: Client, admin: Admin) -> None:
+        async with cluster.client() as own, Consumer(own) as consumer, Producer(client) as producer:
+            await acknowledged(await write(producer, range(5)))
+            assert await consumer.end_offsets([(TOPIC, 0)]) == {(TOPIC, 0): 5}
+            before = await partition_of(admin, TOPIC)
+            old = cluster.brokers[before.leader].name
+            if breaks_session:  # It is then replaced long before its session timeout.
+                cluster.fabric.break_connections(old, "coordinator-1")
+            for other in ("coordinator-1", *(f"broker-{each}" for each in BROKERS if each != before.leader)):
+                cluster.fabric.cut_both(old, other)
+            await topic_when(admin, TOPIC, led_anew(before))
+            await client.metadata.refresh()
+            await acknowledged(await write(producer, range(5, 8)))
+            assert await consumer.end_offsets([(TOPIC, 0)]) == {(TOPIC, 0): 8}
+
+    with_cluster(story)
+
+
 def test_a_producer_leaves_a_leader_that_only_it_can_reach_and_loses_nothing() -> None:
     """The broker goes on answering; only it says that it cannot know whether it still leads."""
 

@@ -124,6 +124,11 @@ class Session:
         silence_s = self._clock.monotonic() - self._confirmed_at
         return silence_s * 1000 > self.registered.session_timeout_ms
 
+    @property
+    def is_in_doubt(self) -> bool:
+        """Stricter than `unconfirmed`: a broker whose session breaks is replaced before its timeout."""
+        return not (self.is_open and self._is_proven) or self.fenced or self.unconfirmed
+
     def start(self) -> None:
         """Begin to register, and go on for ever."""
         self._task = run_watched(self._keep_open(), self._on_failure)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from streamkeep_broker.log.lookup import FoundOffset
 from streamkeep_broker.log.readable_log import ReadableLog
@@ -42,13 +43,14 @@ LISTED_AT_ONCE = 20
 class OffsetsService:
     """Positions in partitions led by this broker."""
 
-    def __init__(self, *, partitions: Partitions) -> None:
+    def __init__(self, *, partitions: Partitions, is_in_doubt: Callable[[], bool]) -> None:
         self._partitions = partitions
+        self._is_in_doubt = is_in_doubt
 
     async def list_offsets(self, request: ListOffsetsRequest, _call: CallInfo) -> ListOffsetsResponse:
         """One offset for each partition asked for, in the request's order."""
         _check_size(len(request.partitions))
-        response = ListOffsetsResponse()
+        response = ListOffsetsResponse(leadership_unconfirmed=self._is_in_doubt())
         for number, item in enumerate(request.partitions, start=1):
             response.offsets.append(await self._list(item, request.isolation))
             if number % LISTED_AT_ONCE == 0:  # what is in memory is found without a wait: others have a turn

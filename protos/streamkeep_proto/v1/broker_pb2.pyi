@@ -736,6 +736,11 @@ class ListOffsetsResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     OFFSETS_FIELD_NUMBER: _builtins.int
+    LEADERSHIP_UNCONFIRMED_FIELD_NUMBER: _builtins.int
+    leadership_unconfirmed: _builtins.bool
+    """The broker has no coordinator session at the moment, so another may lead and have acknowledged more. Ask a
+    coordinator now, and discard the offsets of partitions whose leader epoch has risen.
+    """
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedOffset]:
         """In the request's order."""
@@ -744,10 +749,11 @@ class ListOffsetsResponse(_message.Message):
         self,
         *,
         offsets: _abc.Iterable[Global___ListedOffset] | None = ...,
+        leadership_unconfirmed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["offsets", b"offsets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["leadership_unconfirmed", b"leadership_unconfirmed", "offsets", b"offsets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
