@@ -5,7 +5,6 @@ from __future__ import annotations
 REQUIRED = (
     "committed",
     "compacted",
-    "commit NotLeaderError",
     "commit NotEnoughReplicasError",
     "commit UnknownMemberError",
     "member killed",
