@@ -266,7 +266,9 @@ class Cluster:
         Returns which, when the others have them back.
 
         The program under test has to iterate meanwhile, and the group to have more partitions than members.
-        Raises UnknownGroupError, ClusterError if the group reads nothing, TimeoutError.
+        Wait for its first record or its `on_assigned` first: `on_revoked` is not called for partitions that
+        leave before the program has heard of them. Raises UnknownGroupError, ClusterError if the group has no
+        members, TimeoutError.
         """
         return self._running().call(self._controls.rebalance, group, timeout_s=timeout_s)
 

@@ -180,13 +180,13 @@ class Controls:
         return taken
 
     async def _divided(self, group: str) -> set[tuple[str, int]]:
-        """What the members of a group have, as soon as each has what it shall have."""
+        """What the members of a group have, as soon as that is something and each has what it shall have."""
         while True:
             info = (await self._admin().describe_groups([group])).values_or_raise()[group]
             if not info.members:
                 raise ClusterError(f"group '{group}' has no members: nothing can change hands")
-            if info.state == GROUP_STABLE:
-                assigned = [topic for member in info.members for topic in member.assigned]
+            assigned = [topic for member in info.members for topic in member.assigned]
+            if info.state == GROUP_STABLE and assigned:
                 return {(topic.topic, number) for topic in assigned for number in topic.partitions}
             await self._running_client().clock.sleep(_LOOK_AGAIN_S)
 

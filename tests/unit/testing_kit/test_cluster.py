@@ -24,6 +24,7 @@ from streamkeep.errors import (
 from streamkeep.testing import AsyncCluster, Cluster, ClusterError, MissingExtraError
 from streamkeep_common.retry import Backoff
 from streamkeep_common.seams.memory import network
+from tests.waiting import until
 
 
 async def program(bootstrap: str, topic: str, *values: bytes) -> list[int]:
@@ -354,13 +355,22 @@ async def test_a_staged_rebalance_takes_partitions_and_gives_them_back(cluster: 
         hooks = {f"on_{kind}": partial(hear, heard, kind) for kind in ("assigned", "revoked")}
         await consumer.subscribe(topic, **hooks)
         reading = asyncio.ensure_future(anext(consumer))
+        await until(lambda: heard)  # what leaves before the program has heard of it is not revoked
         taken = await cluster.aio.rebalance("staged")
         assert taken and {each.topic for each in taken} == {topic}
-        while len(heard) < 3:
-            await asyncio.sleep(0.001)
+        await until(lambda: len(heard) >= 3)
         assert heard == ["assigned", "revoked", "assigned"]
         reading.cancel()
     with pytest.raises(UnknownGroupError):
         await cluster.aio.rebalance("nobody")
     with pytest.raises(ClusterError, match="no members"):
         await cluster.aio.rebalance("staged")
+
+
+async def test_a_staged_rebalance_waits_until_the_members_have_partitions(cluster: Cluster) -> None:
+    async with Consumer(cluster.bootstrap, group="early") as consumer:
+        await consumer.subscribe("comes-later")
+        with pytest.raises(TimeoutError, match="more partitions than members"):
+            await cluster.aio.rebalance("early", timeout_s=0.2)
+        await cluster.aio.create_topic("comes-later", partitions=2)
+        assert len(await cluster.aio.rebalance("early")) == 1
