@@ -63,11 +63,29 @@ def decode_batch(
         _with_nulls(records.keys, records.null_keys) if records.keys else None,
         offsets,
         _timestamps(batch, records),
-        {entry.index: _headers(entry, null_headers=null_headers) for entry in records.headers},
+        _take_headers(records.headers, null_headers=null_headers),
     )
 
 
-def _headers(entry: RecordHeaders, *, null_headers: bool) -> list[tuple[str, bytes]]:
+def _take_headers(
+    entries: Sequence[RecordHeaders], *, null_headers: bool
+) -> dict[int, list[tuple[str, bytes]]]:
+    """Neighbours often have equal headers, such as the rows of a database transaction, and comparing entries
+    is much cheaper than reading them. It clears their indexes."""
+    # The first two stand for all: only speed depends on it.
+    if len(entries) < 2 or entries[0].values != entries[1].values:
+        return {entry.index: _pairs(entry, null_headers=null_headers) for entry in entries}
+    headers, previous = {}, b""
+    pairs: list[tuple[str, bytes]] = []
+    for entry in entries:
+        index, entry.index = entry.index, 0
+        if (serialized := entry.SerializeToString()) != previous:
+            previous, pairs = serialized, _pairs(entry, null_headers=null_headers)
+        headers[index] = pairs.copy()
+    return headers
+
+
+def _pairs(entry: RecordHeaders, *, null_headers: bool) -> list[tuple[str, bytes]]:
     # Slicing a repeated field is faster than iterating over it.
     pairs = list(zip(entry.names[:], entry.values[:], strict=True))
     for place in entry.null_values if null_headers else ():

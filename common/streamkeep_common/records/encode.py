@@ -187,18 +187,20 @@ def _serialize_pieces(name: str, column: Sequence[bytes | None]) -> list[bytes]:
 
 def _add_headers(records: Records, headers: Mapping[int, Headers]) -> None:
     """Neighbours often have equal headers, and copying a message is much cheaper than building one."""
+    add = records.headers.add
     previous: Headers = ()
+    built = RecordHeaders()
     for index in sorted(headers):
-        if pairs := headers[index]:
-            if pairs != previous:
-                previous, entry = pairs, _headers_entry(pairs)
+        pairs = headers[index]
+        if pairs and pairs == previous:
+            entry = add()
+            entry.CopyFrom(built)
             entry.index = index
-            records.headers.append(entry)
-
-
-def _headers_entry(pairs: Headers) -> RecordHeaders:
-    return RecordHeaders(
-        names=[name for name, _ in pairs],
-        values=[value or b"" for _, value in pairs],
-        null_values=[place for place, (_, value) in enumerate(pairs) if value is None],
-    )
+        elif pairs:
+            previous = pairs
+            built = add(
+                index=index,
+                names=[name for name, _ in pairs],
+                values=[value or b"" for _, value in pairs],
+                null_values=[place for place, (_, value) in enumerate(pairs) if value is None],
+            )

@@ -73,6 +73,21 @@ def test_a_null_header_is_empty_bytes_unless_none_is_asked_for() -> None:
     assert decode_batch(batch, null_headers=True).headers == {0: [("a", b""), ("b", None), ("c", b"1")]}
 
 
+def test_each_record_has_its_own_headers_however_like_its_neighbours_they_are() -> None:
+    alike = [
+        [("a", b"")],
+        [("a", b"")],
+        [("a", None)],
+        [("b", None)],
+        [("b", None), ("a", b"1")],
+        [("a", b"")],
+    ]
+    headers = {2 * index: pairs for index, pairs in enumerate(alike)}
+    read = decode_batch(in_log(encoded(values=[b"x"] * 12, headers=headers)), null_headers=True).headers
+    assert read == headers
+    assert read[0] is not read[2], "a program may change them"
+
+
 def test_records_without_keys_have_no_key_column() -> None:
     assert decode_batch(in_log(encoded(values=[b"x"]))).keys is None
 
