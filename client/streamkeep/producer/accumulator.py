@@ -276,7 +276,8 @@ class TopicBuffer:
         """The key's own; None if it may go to any."""
         if not key and self._hashes.scatters_empty:
             return None
-        return self._hashes[key] % len(self.queues)
+        count = len(self.queues)
+        return self._hashes[key] % count if count > 1 else 0
 
     def _sticky_queue(self, size: int) -> PartitionQueue:
         """The present one as long as its batch has room, and then until it had its share."""
