@@ -98,18 +98,20 @@ async def measure(db, cluster, folder):
     def show(what, rate):
         print(f"{what:40}{rate:9,.0f} rows/s  {rate / peer:.2f} x pg_recvlogical", flush=True)
 
+    async def show_latency(what):
+        percentiles = statistics.quantiles(await latencies_ms(db, consumer), n=100)
+        print(f"{what:40}p50 {percentiles[49]:.1f} ms, p99 {percentiles[98]:.1f} ms", flush=True)
+
     show("pg_recvlogical", peer)
     cluster.create_topic(TOPIC, replication_factor=3, settings={"cleanup_policy": "compact"})
     async with Consumer(cluster.bootstrap) as consumer:
         await consumer.assign([(TOPIC, 0)])
         with ConnectorProcess(folder, cluster.bootstrap, "bench", dsn=db.url, tables=["orders"]):
             show("snapshot", await snapshot_rate(consumer))
+            await show_latency("insert to consumer")
             for size in (100, ROWS):
                 show(f"stream, {size:,} rows a transaction", await stream_rate(db, consumer, size))
-            percentiles = statistics.quantiles(await latencies_ms(db, consumer), n=100)
-            print(
-                f"insert to consumer: p50 {percentiles[49]:.1f} ms, p99 {percentiles[98]:.1f} ms", flush=True
-            )
+            await show_latency("the same, right after those rows")
     show("sql sink, upserts", await sink_rate(db, cluster))
 
 
