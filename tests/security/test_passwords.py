@@ -78,6 +78,16 @@ async def test_a_server_that_may_not_know_the_user_yet_says_to_try_again(world, 
     assert not world.refusals
 
 
+async def test_a_user_who_changes_between_login_and_call_is_no_reason_to_give_up(world):
+    await world.start()
+    channel = world.dial(world.trust, Password("alice", PASSWORD))
+    changing = iter([make_verifier(PASSWORD) for _ in range(4)])  # two logins, and the call after each
+    world.verifier = lambda user: next(changing, world.users[user])
+    with refused("log in again", Status.UNAVAILABLE):
+        await channel.call(methods.WHO_AM_I, WhoAmIRequest(), timeout_s=30)
+    assert (await channel.call(methods.WHO_AM_I, WhoAmIRequest(), timeout_s=30)).principal == "User:alice"
+
+
 async def test_a_session_holds_only_as_it_was_issued(world, wire):
     await world.start(tls_mode="prefer", authentication="certificate,scram,anonymous")
     await principal(world.dial(world.trust, Password("alice", PASSWORD)).open(wire))

@@ -42,7 +42,8 @@ class AuthenticatingChannel:
     """See `seams.Channel`. Only a refused login is final.
 
     A header that was accepted once may expire, or be unknown to a restarted server. A call is then repeated
-    after a new login; a stream ends with UNAVAILABLE, upon which its owner opens another.
+    once after a new login. A stream, and a call that is refused again, end with UNAVAILABLE, upon which their
+    owner tries again.
     """
 
     def __init__(self, inner: Channel, login: Login) -> None:
@@ -80,17 +81,23 @@ class AuthenticatingChannel:
             if error.status is not Status.UNAUTHENTICATED:
                 raise
         headers = await self._logged_in()
-        return await self._inner.call(replace(method, headers=headers), request, timeout_s=timeout_s)
+        try:
+            return await self._inner.call(replace(method, headers=headers), request, timeout_s=timeout_s)
+        except RpcError as error:
+            raise self._retriable(headers, error) from None
 
     async def _open(self, method: StreamMethod[Q, R]) -> ClientStream[Q, R]:
         headers = await self._logged_in()
 
         async def explain(error: RpcError) -> RpcError:
-            self._forget(headers, error)
-            is_refused = error.status is Status.UNAUTHENTICATED
-            return RpcError(Status.UNAVAILABLE, error.detail) if is_refused else error
+            return self._retriable(headers, error)
 
         return ExplainedStream(self._inner.open(replace(method, headers=headers)), explain)
+
+    def _retriable(self, headers: Headers, error: RpcError) -> RpcError:
+        """A refused header is left to the next login to judge."""
+        self._forget(headers, error)
+        return RpcError(Status.UNAVAILABLE, error.detail) if error.status is Status.UNAUTHENTICATED else error
 
     def _forget(self, headers: Headers, error: RpcError) -> None:
         if self._headers is headers and error.status in (Status.UNAUTHENTICATED, Status.UNAVAILABLE):
