@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import signal
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -20,6 +20,12 @@ settings.register_profile(
 )
 settings.register_profile("fuzz", settings.get_profile("streamkeep"), derandomize=False, max_examples=1000)
 settings.load_profile("streamkeep")
+
+
+@pytest.hookimpl(wrapper=True, optionalhook=True)
+def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
+    """Tests with real processes wait for a quarter of their time, which one more worker uses."""
+    return (yield) + 1
 
 
 def pytest_collection_finish() -> None:

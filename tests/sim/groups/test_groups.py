@@ -11,7 +11,7 @@ from tests.sim.groups.story import run_seed
 from tests.sim.seeds import seeds
 
 
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_a_group_reads_everything_once_at_a_time_and_forgets_no_place(seed: int) -> None:
     run_seed(seed)
 

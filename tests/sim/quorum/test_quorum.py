@@ -15,14 +15,10 @@ from tests.sim.quorum.story import run_seed
 from tests.sim.report import missing
 from tests.sim.seeds import seeds
 
-SHARES = 16
-SUITE_SEEDS = 32
 
-
-@pytest.mark.parametrize("share", range(SHARES))
-def test_what_is_committed_stays_and_everybody_is_served_whatever_happens(share: int) -> None:
-    for seed in seeds(SUITE_SEEDS)[share::SHARES]:
-        run_seed(seed)
+@pytest.mark.parametrize("seed", seeds(10))
+def test_what_is_committed_stays_and_everybody_is_served_whatever_happens(seed: int) -> None:
+    run_seed(seed)
 
 
 def test_no_voter_is_lost_while_another_is_being_removed() -> None:

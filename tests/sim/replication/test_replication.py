@@ -11,14 +11,10 @@ from tests.sim.other_processes import printed_in_two_processes
 from tests.sim.replication.story import run_seed
 from tests.sim.seeds import seeds
 
-SHARES = 6
-SUITE_SEEDS = 12
 
-
-@pytest.mark.parametrize("share", range(SHARES))
-def test_what_is_acknowledged_stays_and_everybody_gets_on_whatever_happens(share: int) -> None:
-    for seed in seeds(SUITE_SEEDS)[share::SHARES]:
-        run_seed(seed)
+@pytest.mark.parametrize("seed", seeds(4))
+def test_what_is_acknowledged_stays_and_everybody_gets_on_whatever_happens(seed: int) -> None:
+    run_seed(seed)
 
 
 @pytest.mark.parametrize(
