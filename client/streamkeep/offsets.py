@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from streamkeep.client import Client
 from streamkeep.leader_calls import Asked, ask_leaders
 from streamkeep.topic_partition import TopicPartition
 from streamkeep.user_values import time_to_read_from
-from streamkeep_common.errors import NotLeaderError, StreamkeepError
+from streamkeep_common.errors import NoQuorumError, NotLeaderError, StreamkeepError, TimedOutError
 from streamkeep_common.methods import DELETE_RECORDS, DESCRIBE_PRODUCERS, LIST_OFFSETS
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
@@ -76,16 +77,53 @@ async def list_offsets(
         request = ListOffsetsRequest(partitions=map(_listed, asked), isolation=level)
         response = await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)
         if response.leadership_unconfirmed:
-            await _check_still_led(client, [item for item in asked if item.question != "earliest"])
+            # If no coordinator answers soon, the leader is believed: reading goes on without a quorum.
+            doubted = [item for item in asked if item.question != "earliest"]
+            await client.metadata.learn((item.topic_partition for item in doubted), anew=True)
+            _check_still_led(client, doubted)
         return response.offsets
 
     return await ask_leaders(client, questions, ask, timeout_s=timeout_s)
 
 
-async def _check_still_led(client: Client, asked: list[Asked[OffsetQuestion]]) -> None:
-    """A leader that was replaced unawares tells an end below what its successor has acknowledged. If no
-    coordinator answers, it is believed: reading goes on without a quorum."""
-    await client.metadata.learn((item.topic_partition for item in asked), anew=True)
+async def confirmed_ends(client: Client, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+    """High watermarks that are certain to lie behind all that was acknowledged before the call, for those who
+    restore state. After a leader has answered, a quorum of coordinators has to say that it still leads.
+
+    Raises why there is none for a partition after the client's request timeout.
+    """
+
+    async def ask(address: str, asked: list[Asked[OffsetQuestion]], call_s: float) -> Sequence[ListedOffset]:
+        request = ListOffsetsRequest(partitions=map(_listed, asked), isolation=READ_UNCOMMITTED)
+        response = await client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)
+        await _hear_from_quorum(client, call_s)
+        _check_still_led(client, asked)
+        return response.offsets
+
+    questions: dict[TopicPartition, OffsetQuestion] = dict.fromkeys(partitions, "latest")
+    answers = await ask_leaders(client, questions, ask, timeout_s=client.request_timeout_s)
+    ends = {}
+    for each, answer in answers.items():
+        if isinstance(answer, StreamkeepError):
+            raise answer
+        ends[each] = answer.offset
+    return ends
+
+
+async def _hear_from_quorum(client: Client, timeout_s: float) -> None:
+    try:
+        async with asyncio.timeout(timeout_s):
+            error = await client.metadata.refresh(at_once=True)
+    except TimeoutError:
+        raise TimedOutError("no coordinator has confirmed who leads") from None
+    if error is not None:
+        raise error
+    if client.metadata.view.stale:
+        raise NoQuorumError("without a quorum the coordinators cannot confirm who leads")
+
+
+def _check_still_led(client: Client, asked: list[Asked[OffsetQuestion]]) -> None:
+    """A leader that was replaced unawares tells an end below what its successor has acknowledged."""
     view = client.metadata.view
     for item in (item for item in asked if view.knows(item.topic_partition)):
         topic, number = item.topic_partition

@@ -6,8 +6,10 @@ import asyncio
 
 import pytest
 
-from streamkeep import Admin, Client, Consumer, Delivery, Producer
-from streamkeep.errors import BatchTooLargeError, OffsetOutOfRangeError
+from streamkeep import Admin, Client, Consumer, Delivery, Producer, TopicPartition
+from streamkeep.errors import BatchTooLargeError, OffsetOutOfRangeError, StreamkeepError
+from streamkeep.offsets import confirmed_ends
+from streamkeep_broker.metadata.session import Session
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
 from tests.acceptance.replication.status import all_in_sync, partition_of, topic_when
@@ -180,6 +182,38 @@ def test_end_offsets_are_not_taken_from_a_leader_that_was_replaced_unawares(brea
             assert await consumer.end_offsets([(TOPIC, 0)]) == {(TOPIC, 0): 8}
 
     with_cluster(story)
+
+
+@pytest.mark.parametrize("hears_coordinator", [False, True])
+def test_state_is_restored_only_up_to_ends_that_the_coordinators_confirm(hears_coordinator: bool) -> None:
+    """However sure of itself the old leader is, and even if it is all that the client reaches."""
+    partition = TopicPartition(TOPIC, 0)
+
+    async def story(cluster: WholeCluster, client: Client, admin: Admin) -> None:
+        async with (
+            cluster.client(cluster.simulation.machine("restoring")) as own,
+            Producer(client) as producer,
+        ):
+            await acknowledged(await write(producer, range(5)))
+            assert await confirmed_ends(own, [partition]) == {partition: 5}
+            before = await partition_of(admin, TOPIC)
+            old = cluster.brokers[before.leader].name
+            for other in ("coordinator-1", *(f"broker-{each}" for each in BROKERS if each != before.leader)):
+                cluster.fabric.cut_both(old, other)
+            await topic_when(admin, TOPIC, led_anew(before))
+            await client.metadata.refresh()
+            await acknowledged(await write(producer, range(5, 8)))
+            if not hears_coordinator:
+                cluster.fabric.cut_both("restoring", "coordinator-1")
+                with pytest.raises(StreamkeepError) as raised:
+                    await confirmed_ends(own, [partition])
+                assert raised.value.retriable
+                cluster.fabric.heal()
+            assert await confirmed_ends(own, [partition]) == {partition: 8}
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Session, "is_in_doubt", property(lambda _: False))
+        with_cluster(story)
 
 
 def test_a_producer_leaves_a_leader_that_only_it_can_reach_and_loses_nothing() -> None:

@@ -13,10 +13,10 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 from streamkeep.client import Client
-from streamkeep.connect.control.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC, high_watermark
+from streamkeep.connect.control.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC
 from streamkeep.connect.errors import Refused
 from streamkeep.consumer.consumer import Consumer
-from streamkeep.offsets import Isolation
+from streamkeep.offsets import Isolation, confirmed_ends
 from streamkeep.producer.delivery import Deliveries
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
@@ -54,7 +54,7 @@ class OffsetStore:
         async with Consumer(self._client, isolation=isolation) as consumer:
             await consumer.assign([self._partition])
             if wait:
-                ends = {self._partition: await high_watermark(self._client, self._partition)}
+                ends = await confirmed_ends(self._client, [self._partition])
             else:
                 ends = await consumer.end_offsets([self._partition])
             async with aclosing(consumer.records(until=ends)) as records:

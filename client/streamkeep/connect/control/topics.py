@@ -8,7 +8,6 @@ from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.records import TopicSpec
-from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import TopicExistsError, UnknownGroupError, UnknownTopicError, raise_if_error
 from streamkeep_proto.v1.groups_pb2 import MemberInfo
 
@@ -61,10 +60,6 @@ async def ensure_topic(client: Client, name: str, spec: TopicSpec, replication_f
                 replication_factor=replication_factor,
                 settings=spec.settings,
             )
-
-
-async def high_watermark(client: Client, partition: TopicPartition) -> int:
-    return (await Admin(client).list_offsets({partition: "latest"})).values_or_raise()[partition].offset
 
 
 async def members_of(client: Client, group: str) -> list[MemberInfo]:

@@ -11,8 +11,8 @@ from threading import Event
 
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
+from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.runtime.deployment import Deployment
-from streamkeep.streams.runtime.loading import high_watermarks
 from streamkeep.streams.runtime.member import Member
 from streamkeep.streams.runtime.worker import Worker, on_loop
 from streamkeep.topic_partition import TopicPartition
@@ -73,7 +73,7 @@ class Ending:
         own = [each for each in worker.inputs if each not in self.ends]
         while True:
             worker.commit()
-            ends = on_loop(high_watermarks, self._client, own)
+            ends = on_loop(confirmed_ends, self._client, own)
             if _has_reached(worker, ends):
                 return True
             while not _has_reached(worker, ends):

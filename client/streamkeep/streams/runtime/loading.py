@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.consumer.records import ConsumedBatch
@@ -19,12 +18,6 @@ from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.seams.tasks import start_task
 
 PARTITION_CHECK_S = 5.0
-
-
-async def high_watermarks(client: Client, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-    """The ends of these partitions, behind open transactions too."""
-    listed = await Admin(client).list_offsets(dict.fromkeys(partitions, "latest"))
-    return {each: answer.offset for each, answer in listed.values_or_raise().items()}
 
 
 async def restore(

@@ -12,11 +12,12 @@ import msgspec
 
 from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.offsets import confirmed_ends
 from streamkeep.streams.engine.context import Write
 from streamkeep.streams.engine.store import MemoryBackend
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.metrics import Metrics
-from streamkeep.streams.runtime.loading import high_watermarks, restore
+from streamkeep.streams.runtime.loading import restore
 from streamkeep.topic_partition import TopicPartition
 
 # The active segment is never compacted, and each commit leaves a marker that stays as long as a tombstone.
@@ -60,7 +61,7 @@ class OffsetCopies:
     async def _read(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, CommittedOffset]:
         rows = MemoryBackend()
         await restore(
-            self._client, {self._log: rows}, await high_watermarks(self._client, [self._log]), Metrics()
+            self._client, {self._log: rows}, await confirmed_ends(self._client, [self._log]), Metrics()
         )
         try:
             copies = {

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import Deliveries
 from streamkeep.producer.producer import Producer
 from streamkeep.streams.engine.context import Environment, Write
@@ -18,7 +19,7 @@ from streamkeep.streams.engine.store import Backend
 from streamkeep.streams.engine.task import Commit, TaskSpec
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.runtime.deployment import Deployment
-from streamkeep.streams.runtime.loading import high_watermarks, restore
+from streamkeep.streams.runtime.loading import restore
 from streamkeep.streams.runtime.member import Member
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep.streams.runtime.state_directory import StateDirectory
@@ -114,7 +115,7 @@ class Session:
         # its records are below the high watermarks. The last stable offset might still be before them.
         committed = await self.member.committed(spec.inputs)
         offsets = await self._copies.fill(committed)
-        ends = await high_watermarks(self.client, spec.changelogs)
+        ends = await confirmed_ends(self.client, spec.changelogs)
         with ExitStack() as opened:
             backends = {}
             for each, end in ends.items():

@@ -12,6 +12,7 @@ from streamkeep.connect.connectors.postgres.formats import Format
 from streamkeep.connect.connectors.postgres.offset import Table
 from streamkeep.connect.connectors.postgres.snapshot import Snapshot
 from streamkeep.consumer.consumer import Consumer
+from streamkeep.offsets import confirmed_ends
 from streamkeep_common.errors import UnknownTopicError
 
 _PAGE_KEYS = 2000
@@ -40,13 +41,12 @@ async def _load_topic(
     keys: sqlite3.Connection, client: Client, topic: str, signature: tuple[str, bytes]
 ) -> None:
     """A key whose last record is from another table or writer must not be deleted."""
-    # The last stable offset could lie before the connector's own records.
-    async with Consumer(client, isolation="read_uncommitted") as consumer:
+    async with Consumer(client, reset="earliest") as consumer:
         try:
-            ends = await consumer.end_offsets(await consumer.partitions_for(topic))
+            # The last stable offset could lie before the connector's own records.
+            ends = await confirmed_ends(client, await consumer.partitions_for(topic))
         except UnknownTopicError:
             return
-    async with Consumer(client, reset="earliest") as consumer:
         await consumer.assign(list(ends))
         async with aclosing(consumer.records(until=ends)) as records:
             async for record in records:
