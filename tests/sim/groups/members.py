@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Callable, Sequence
 
@@ -13,6 +14,9 @@ from tests.sim.victim import wake
 
 GROUP = "readers"
 COMMIT_ODDS = 0.4
+SLOW_ODDS = 0.2
+SLOW_S = 0.4
+"""Some commits come after a while of work, or no fault would ever fall between reading and committing."""
 RETRY_S = 0.2
 
 
@@ -88,6 +92,8 @@ class MemberHost:
             partition = batch.topic_partition
             self._ledger.read(self.name, partition, batch.offsets)
             if rng.random() < COMMIT_ODDS:
+                if rng.random() < SLOW_ODDS:
+                    await asyncio.sleep(rng.uniform(0, SLOW_S))
                 await self._commit(consumer, partition, batch.offsets[-1] + 1)
 
     async def _commit(self, consumer: Consumer[bytes, bytes], partition: TopicPartition, offset: int) -> None:
