@@ -66,10 +66,11 @@ class GroupStore:
 
     def settle_doubt(self) -> None:
         """After a failure nobody knows whether all is stored. Once the next record is, all before it are,
-        too: if no other comes, write one that says nothing."""
+        too: if no other comes, write one that says nothing. Raises StreamkeepError if that is refused, and is
+        to be called again then."""
         if self._has_failed and self.answers.in_doubt:
-            self._has_failed = False
             self.write_barrier()
+            self._has_failed = False
 
     def write_barrier(self) -> None:
         """Append a record that changes nothing. Once it is stored, every in-sync replica has followed this
