@@ -7,7 +7,6 @@ import json
 import random
 import subprocess
 import sys
-import tarfile
 import tempfile
 import threading
 import time
@@ -19,7 +18,7 @@ from streamkeep.errors import UnknownTopicError
 from streamkeep.testing import Cluster
 from streamkeep_common.seams.real.clock import RealClock
 from tests.connectors.postgres_server import PASSWORD, PostgresServer
-from tests.support.kafka.java import JARS, KAFKA
+from tests.support.kafka.java import JARS, KAFKA, fetch_archive
 from tests.support.ports import reserve_address
 
 DEBEZIUM = "io.debezium:debezium-connector-postgres:3.7.1.Final:tar.gz:plugin"
@@ -44,18 +43,6 @@ value.converter.schemas.enable=false
 offset.flush.interval.ms=1000
 scheduled.rebalance.max.delay.ms=0
 """
-
-
-def fetch_debezium():
-    if PLUGINS.exists():
-        return
-    with tempfile.TemporaryDirectory(dir=JARS) as work:
-        goal = ["dependency:copy", f"-Dartifact={DEBEZIUM}", f"-DoutputDirectory={work}"]
-        subprocess.run(["mvn", "--batch-mode", "--quiet", *goal], cwd=work, check=True)
-        with tarfile.open(next(Path(work).glob("*.tar.gz"))) as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none.
-            archive.extractall(Path(work, "plugins"))
-        Path(work, "plugins").rename(PLUGINS)
 
 
 def wait_for(what, condition):
@@ -182,7 +169,7 @@ def capture_through_faults(cluster, database, workers):
 
 def main():
     KAFKA.fetch()
-    fetch_debezium()
+    fetch_archive(DEBEZIUM, PLUGINS)
     with ExitStack() as running:
         folder = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="streamkeep-debezium-")))
         database = running.enter_context(PostgresServer()).main

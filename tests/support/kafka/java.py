@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import tarfile
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -48,8 +49,8 @@ _POM = """<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0
 <groupId>streamkeep</groupId><artifactId>jars</artifactId><version>1</version><packaging>pom</packaging>
 <dependencies>{}</dependencies></project>
 """
-_DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
-_LOGGING = (
+_COORDINATES = ("groupId", "artifactId", "version", "classifier")
+LOGGING = (
     "org.apache.logging.log4j:log4j-core:2.24.3",
     "org.apache.logging.log4j:log4j-slf4j-impl:2.24.3",
 )
@@ -58,7 +59,7 @@ _LOG4J = Path(__file__).with_name("log4j2.xml")
 
 @dataclass(frozen=True)
 class Jars:
-    """Maven artifacts, as `group:artifact:version`, in one directory with their runtime dependencies."""
+    """Maven artifacts, as `group:artifact:version[:classifier]`, and their dependencies in one directory."""
 
     name: str
     artifacts: Sequence[str]
@@ -73,16 +74,13 @@ class Jars:
 
     def fetch(self) -> None:
         """Download the jars unless they are there. An interrupted download leaves no directory behind."""
-        for program in ("java", "mvn"):
-            if shutil.which(program) is None:
-                raise SystemExit(f"Kafka's Java programs need `{program}` on the PATH")
+        _require_java()
         if self.directory.exists():
             return
         JARS.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(dir=JARS) as work:
             pom, jars = Path(work, "pom.xml"), Path(work, "jars")
-            dependencies = (_DEPENDENCY.format(*artifact.split(":")) for artifact in self.artifacts)
-            pom.write_text(_POM.format("".join(dependencies)))
+            pom.write_text(_POM.format("".join(map(_dependency, self.artifacts))))
             goal = ["dependency:copy-dependencies", f"-DoutputDirectory={jars}", "-DincludeScope=runtime"]
             subprocess.run(["mvn", "--batch-mode", "--quiet", "-f", str(pom), *goal], check=True)
             jars.rename(self.directory)
@@ -96,9 +94,35 @@ class Jars:
         return ["java", *options, main, *map(str, arguments)]
 
 
+def fetch_archive(artifact: str, directory: Path) -> None:
+    """Unpack the Maven artifact `group:artifact:version:tar.gz:classifier`, unless the directory exists."""
+    _require_java()
+    if directory.exists():
+        return
+    JARS.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=JARS) as work:
+        goal = ["dependency:copy", f"-Dartifact={artifact}", f"-DoutputDirectory={work}"]
+        subprocess.run(["mvn", "--batch-mode", "--quiet", *goal], cwd=work, check=True)
+        with tarfile.open(next(Path(work).glob("*.tar.gz"))) as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has none.
+            archive.extractall(Path(work, "unpacked"))
+        Path(work, "unpacked").rename(directory)
+
+
+def _require_java() -> None:
+    for program in ("java", "mvn"):
+        if shutil.which(program) is None:
+            raise SystemExit(f"Kafka's Java programs need `{program}` on the PATH")
+
+
+def _dependency(artifact: str) -> str:
+    parts = zip(_COORDINATES, artifact.split(":"), strict=False)
+    return "<dependency>" + "".join(f"<{tag}>{text}</{tag}>" for tag, text in parts) + "</dependency>"
+
+
 KAFKA = Jars(
     f"kafka-{VERSION}",
-    (f"org.apache.kafka:kafka_2.13:{VERSION}", f"org.apache.kafka:kafka-tools:{VERSION}", *_LOGGING),
+    (f"org.apache.kafka:kafka_2.13:{VERSION}", f"org.apache.kafka:kafka-tools:{VERSION}", *LOGGING),
 )
 """The broker, the command-line tools and Kafka Connect."""
 
