@@ -8,6 +8,7 @@ from streamkeep_proto.v1 import authorization_pb2 as access
 from streamkeep_proto.v1 import broker_pb2 as broker
 from streamkeep_proto.v1 import coordinator_pb2 as coordinator
 from streamkeep_proto.v1 import groups_pb2 as groups
+from streamkeep_proto.v1 import mirroring_pb2 as mirroring
 from streamkeep_proto.v1 import queues_pb2 as queues
 from streamkeep_proto.v1 import raft_pb2 as raft
 from streamkeep_proto.v1 import replication_pb2 as replication
@@ -26,6 +27,7 @@ GROUP_SERVICE = "streamkeep.v1.GroupService"
 QUEUE_SERVICE = "streamkeep.v1.QueueService"
 TRANSACTION_SERVICE = "streamkeep.v1.TransactionService"
 REPLICATION_SERVICE = "streamkeep.v1.ReplicationService"
+MIRROR_SERVICE = "streamkeep.v1.MirrorService"
 SETTINGS_SERVICE = "streamkeep.v1.SettingsService"
 
 # --- AuthenticationService ---
@@ -133,6 +135,9 @@ FIND_TRANSACTION_HOSTS = UnaryMethod(
     f"/{ADMIN_SERVICE}/FindTransactionHosts",
     coordinator.FindTransactionHostsRequest,
     coordinator.FindTransactionHostsResponse,
+)
+ALTER_MIRRORS = UnaryMethod(
+    f"/{ADMIN_SERVICE}/AlterMirrors", coordinator.AlterMirrorsRequest, coordinator.AlterMirrorsResponse
 )
 
 # --- AccessService ---
@@ -242,6 +247,11 @@ REPLICATE = StreamMethod(
 )
 HASH_REPLICAS = UnaryMethod(
     f"/{REPLICATION_SERVICE}/HashReplicas", replication.HashReplicasRequest, replication.HashReplicasResponse
+)
+
+# --- MirrorService ---
+MIRROR_APPEND = StreamMethod(
+    f"/{MIRROR_SERVICE}/MirrorAppend", mirroring.MirrorAppendRequest, mirroring.MirrorAppendResponse
 )
 
 # --- RaftService ---

@@ -20,6 +20,7 @@ from streamkeep_common.methods import (
     FETCH,
     FIND_RECORD_PORT,
     MEMBER_SESSION,
+    MIRROR_APPEND,
     PRODUCE,
     REPLICATE,
 )
@@ -45,7 +46,7 @@ from streamkeep_proto.v1.broker_pb2 import FindRecordPortRequest, FindRecordPort
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
-RECORD_STREAMS: Final = (PRODUCE, FETCH, REPLICATE, MEMBER_SESSION)
+RECORD_STREAMS: Final = (PRODUCE, FETCH, REPLICATE, MIRROR_APPEND, MEMBER_SESSION)
 """The streams that use direct TCP rather than gRPC when they can. Group member sessions carry no records, but
 are included because they can carry thousands of commits and heartbeats a second."""
 

@@ -198,6 +198,31 @@ class InternalTopicError(StreamkeepError):
     )
 
 
+# --- mirroring ---
+
+
+class ReadOnlyTopicError(StreamkeepError):
+    code = errors_pb2.READ_ONLY_TOPIC
+    advice = "Use the cluster in which the topic is writable; `streamctl topic describe` shows its state."
+
+
+class StaleMirrorVersionError(StreamkeepError):
+    code = errors_pb2.STALE_MIRROR_VERSION
+    advice = "Another process has changed the topic's mirror state; describe the topic before you try again."
+
+
+class UnknownMirrorVersionError(StreamkeepError):
+    code = errors_pb2.UNKNOWN_MIRROR_VERSION
+    retriable = True
+    advice = "The broker's metadata is behind; try again."
+
+
+class RestorePointUnavailableError(StreamkeepError):
+    code = errors_pb2.RESTORE_POINT_UNAVAILABLE
+    retriable = True
+    advice = "Try again; a restore point needs a leader for every partition and every transaction host."
+
+
 # --- producing ---
 
 

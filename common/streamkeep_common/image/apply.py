@@ -16,6 +16,7 @@ from streamkeep_common.image.edit import ImageEdit, InvalidEditError, TopicDraft
 from streamkeep_common.image.features import (
     GROUPS_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
+    MIRROR_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
     check_feature_level,
     check_known,
@@ -29,6 +30,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     ClusterRecord,
     FeatureLevelRecord,
     MetadataRecord,
+    MirrorRecord,
     NoOpRecord,
     PartitionChangeRecord,
     PartitionChangesRecord,
@@ -290,6 +292,17 @@ def _setting(edit: ImageEdit, record: SettingRecord) -> None:
     edit.draft(record.topic_id).set(record.name, record.value if record.HasField("value") else None)
 
 
+def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
+    _check_level(edit, MIRROR_FEATURE_LEVEL, "a mirror topic")
+    draft = edit.draft(record.topic_id)
+    if draft.mirror is not None and record.version != draft.mirror.version + 1:
+        raise InvalidEditError(
+            f"the mirror version of {draft.name} cannot go from {draft.mirror.version} to {record.version}"
+        )
+    draft.mirror = MirrorRecord()  # a copy, because a submessage would keep the whole entry in memory
+    draft.mirror.CopyFrom(record)
+
+
 def _producer_ids(edit: ImageEdit, record: ProducerIdsRecord) -> None:
     if record.next_producer_id < edit.next_producer_id:
         if edit.quorum is not None and edit.quorum.cluster_epoch > 1:
@@ -324,6 +337,7 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "partition_change": _partition_change,
     "partition_changes": _partition_changes,
     "setting": _setting,
+    "mirror": _mirror,
     "producer_ids": _producer_ids,
     "quorum": _quorum,
     "user": lambda edit, record: _access(edit).set_user(record),

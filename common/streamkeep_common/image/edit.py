@@ -25,13 +25,14 @@ class TopicDraft:
     Settings are copied on their first change, because most drafts change only partitions.
     """
 
-    __slots__ = ("_settings", "changed", "name", "partitions", "topic_id", "was")
+    __slots__ = ("_settings", "changed", "mirror", "name", "partitions", "topic_id", "was")
 
     def __init__(self, topic: TopicImage) -> None:
         self.was = topic
         self.topic_id = topic.topic_id
         self.name = topic.name
         self.partitions = list(topic.partitions)
+        self.mirror = topic.mirror
         self.changed: dict[int, None] = {}
         self._settings: dict[str, str] | None = None
 
@@ -71,7 +72,9 @@ class TopicDraft:
         partitions = tuple(self.partitions) if self.changed else self.was.partitions
         settings = self._settings if self.settings_changed else None
         return self.was._replace(
-            partitions=partitions, settings=self.was.settings if settings is None else settings
+            partitions=partitions,
+            settings=self.was.settings if settings is None else settings,
+            mirror=self.mirror,
         )
 
 

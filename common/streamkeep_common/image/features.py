@@ -18,7 +18,7 @@ MIN_FEATURE_LEVEL = 3
 
 A metadata log may start at a lower level, provided that the level was raised later.
 """
-MAX_FEATURE_LEVEL = 8
+MAX_FEATURE_LEVEL = 10
 
 COMPACTION_FEATURE_LEVEL = 4
 """The feature level that allows compacted topics. An older broker would delete their records by age."""
@@ -41,6 +41,12 @@ KAFKA_FEATURE_LEVEL = 7
 QUEUES_FEATURE_LEVEL = 8
 """The feature level that allows work queues. An older broker could not load their records."""
 
+KAFKA_TRANSACTIONS_FEATURE_LEVEL = 9
+"""The feature level that allows transactions of Kafka clients. An older broker could not load their state."""
+
+MIRROR_FEATURE_LEVEL = 10
+"""The feature level that allows mirror topics and restore points."""
+
 INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
 """The names of the internal topics, each with the feature level that reserves it."""
 
@@ -51,6 +57,8 @@ FEATURE_LEVELS = {
     SECURITY_FEATURE_LEVEL: "users, ACLs and quotas",
     KAFKA_FEATURE_LEVEL: "the Kafka protocol",
     QUEUES_FEATURE_LEVEL: "work queues",
+    KAFKA_TRANSACTIONS_FEATURE_LEVEL: "transactions of Kafka clients",
+    MIRROR_FEATURE_LEVEL: "mirroring between clusters",
 }
 """A description of what each supported level adds, for display."""
 

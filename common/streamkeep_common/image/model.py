@@ -13,7 +13,13 @@ from typing import NamedTuple
 
 from streamkeep_common.image.access import AccessImage
 from streamkeep_common.image.persistent_map import PersistentMap
-from streamkeep_proto.v1.metadata_pb2 import BrokerRecord, QuorumRecord
+from streamkeep_proto.v1.metadata_pb2 import (
+    TOPIC_MIRROR,
+    TOPIC_PROMOTING,
+    BrokerRecord,
+    MirrorRecord,
+    QuorumRecord,
+)
 
 
 class LeaderAndIsr(NamedTuple):
@@ -99,7 +105,8 @@ class PartitionImage(NamedTuple):
 class TopicImage(NamedTuple):
     """One topic. `partitions[n]` is partition n, and `settings` holds only the overrides.
 
-    An `internal` topic stores the cluster's own state.
+    An `internal` topic stores the cluster's own state. `mirror` is None unless the topic has been mirrored or
+    frozen; do not modify it.
     """
 
     topic_id: bytes
@@ -107,6 +114,17 @@ class TopicImage(NamedTuple):
     partitions: tuple[PartitionImage, ...] = ()
     settings: Mapping[str, str] = {}
     internal: bool = False
+    mirror: MirrorRecord | None = None
+
+    @property
+    def mirror_version(self) -> int:
+        """The version of the topic's mirror state, or 0 if the topic has never been mirrored or frozen."""
+        return 0 if self.mirror is None else self.mirror.version
+
+    @property
+    def is_mirror(self) -> bool:
+        """Whether the topic is a copy of a topic in another cluster, which includes one being promoted."""
+        return self.mirror is not None and self.mirror.state in {TOPIC_MIRROR, TOPIC_PROMOTING}
 
     @property
     def replication_factor(self) -> int:

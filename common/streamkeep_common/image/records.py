@@ -80,6 +80,8 @@ def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
         yield MetadataRecord(setting=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
     for partition in topic.partitions:
         yield MetadataRecord(partition=to_partition_record(partition))
+    if topic.mirror is not None:
+        yield MetadataRecord(mirror=topic.mirror)
 
 
 class SnapshotBuilder:

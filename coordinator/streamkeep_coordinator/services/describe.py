@@ -104,6 +104,7 @@ def topic_info(topic: TopicImage, *, in_detail: bool = False) -> TopicInfo:
         partitions=[_partition_info(each, in_detail=in_detail) for each in topic.partitions],
         settings=all_settings(topic) if in_detail else (),
         internal=topic.internal,
+        mirror=topic.mirror,
     )
 
 
@@ -131,6 +132,8 @@ def topic_listing(topic: TopicImage) -> TopicListing:
         partitions=len(topic.partitions),
         replication_factor=topic.replication_factor,
         internal=topic.internal,
+        state=None if topic.mirror is None else topic.mirror.state,
+        link=None if topic.mirror is None else topic.mirror.link,
     )
 
 

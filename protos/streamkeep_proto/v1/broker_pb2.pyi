@@ -75,6 +75,8 @@ class _OffsetPositionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Offset
     """The end of the greatest leader epoch up to ListOffsetsPartition.epoch, which is returned as the leader epoch. A
     reader whose records were truncated continues there. Requires feature level 8.
     """
+    COMPACTED_END: _OffsetPosition.ValueType  # 5
+    """The offset below which this replica is compacted; 0 if it was never compacted. Requires feature level 10."""
 
 class OffsetPosition(_OffsetPosition, metaclass=_OffsetPositionEnumTypeWrapper):
     """Selects an offset in a partition."""
@@ -95,6 +97,8 @@ EPOCH_END: OffsetPosition.ValueType  # 4
 """The end of the greatest leader epoch up to ListOffsetsPartition.epoch, which is returned as the leader epoch. A
 reader whose records were truncated continues there. Requires feature level 8.
 """
+COMPACTED_END: OffsetPosition.ValueType  # 5
+"""The offset below which this replica is compacted; 0 if it was never compacted. Requires feature level 10."""
 Global___OffsetPosition: _TypeAlias = OffsetPosition  # noqa: Y015
 
 class _LogDirState:

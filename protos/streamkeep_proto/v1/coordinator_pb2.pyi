@@ -234,6 +234,7 @@ class TopicInfo(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
+    MIRROR_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -252,6 +253,10 @@ class TopicInfo(_message.Message):
     def settings(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicSetting]:
         """Only in DescribeTopics."""
 
+    @_builtins.property
+    def mirror(self) -> _metadata_pb2.MirrorRecord:
+        """Absent if the topic has never been mirrored or frozen. It is then writable, and its origin id is its topic id."""
+
     def __init__(
         self,
         *,
@@ -261,10 +266,11 @@ class TopicInfo(_message.Message):
         partitions: _abc.Iterable[Global___PartitionInfo] | None = ...,
         settings: _abc.Iterable[Global___TopicSetting] | None = ...,
         internal: _builtins.bool = ...,
+        mirror: _metadata_pb2.MirrorRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "internal", b"internal", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -514,6 +520,7 @@ class NewTopic(_message.Message):
     REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    MIRROR_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """See INVALID_TOPIC_NAME for the naming rules."""
     partitions: _builtins.int
@@ -529,6 +536,12 @@ class NewTopic(_message.Message):
     def settings(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """Settings other than the defaults."""
 
+    @_builtins.property
+    def mirror(self) -> Global___MirrorChange:
+        """Creates the topic as a mirror, at version 1. The state must be TOPIC_MIRROR; topic_id and expected_version are
+        ignored. Requires feature level 10. An older coordinator ignores this field, so check the feature level first.
+        """
+
     def __init__(
         self,
         *,
@@ -537,10 +550,11 @@ class NewTopic(_message.Message):
         replication_factor: _builtins.int = ...,
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         topic_id: _builtins.bytes = ...,
+        mirror: Global___MirrorChange | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["mirror", b"mirror", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -724,19 +738,25 @@ class PartitionCount(_message.Message):
 
     NAME_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    MIRROR_VERSION_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     partitions: _builtins.int
     """The new total; greater than or equal to the present one."""
+    mirror_version: _builtins.int
+    """The topic's MirrorRecord.version if the caller is its mirror link; otherwise 0. Only the link may add
+    partitions to a mirror.
+    """
     def __init__(
         self,
         *,
         name: _builtins.str = ...,
         partitions: _builtins.int = ...,
+        mirror_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["mirror_version", b"mirror_version", "name", b"name", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -829,8 +849,13 @@ class AlterTopicSettings(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     SET_FIELD_NUMBER: _builtins.int
     UNSET_FIELD_NUMBER: _builtins.int
+    MIRROR_VERSION_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
+    mirror_version: _builtins.int
+    """The topic's MirrorRecord.version if the caller is its mirror link; otherwise 0. Only the link may change the
+    settings that a mirror copies from its source.
+    """
     @_builtins.property
     def set(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
         """New values by name; units are understood (7d, 1GiB)."""
@@ -845,10 +870,11 @@ class AlterTopicSettings(_message.Message):
         name: _builtins.str = ...,
         set: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         unset: _abc.Iterable[_builtins.str] | None = ...,
+        mirror_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "set", b"set", "unset", b"unset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["mirror_version", b"mirror_version", "name", b"name", "set", b"set", "unset", b"unset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -946,6 +972,8 @@ class TopicListing(_message.Message):
     PARTITIONS_FIELD_NUMBER: _builtins.int
     REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    LINK_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     topic_id: _builtins.bytes
@@ -956,6 +984,10 @@ class TopicListing(_message.Message):
     """Replicas of each partition."""
     internal: _builtins.bool
     """As in TopicInfo."""
+    state: _metadata_pb2.TopicState.ValueType
+    """Who may write to the topic."""
+    link: _builtins.str
+    """The name of the topic's latest mirror link; empty if it never had one."""
     def __init__(
         self,
         *,
@@ -964,10 +996,12 @@ class TopicListing(_message.Message):
         partitions: _builtins.int = ...,
         replication_factor: _builtins.int = ...,
         internal: _builtins.bool = ...,
+        state: _metadata_pb2.TopicState.ValueType = ...,
+        link: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["internal", b"internal", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["internal", b"internal", "link", b"link", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2746,3 +2780,146 @@ class ReportedReplica(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReportedReplica: _TypeAlias = ReportedReplica  # noqa: Y015
+
+@_typing.final
+class AlterMirrorsRequest(_message.Message):
+    """---- mirroring ----
+
+    Changes to the mirror state of topics. Either all of them take effect or none does.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CHANGES_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    CHANGE_ID_FIELD_NUMBER: _builtins.int
+    validate_only: _builtins.bool
+    """Validate the request and report the outcome without changing anything."""
+    change_id: _builtins.bytes
+    """16 random bytes chosen by the client, so that a retry after a lost response succeeds; empty = no such retry."""
+    @_builtins.property
+    def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___MirrorChange]:
+        """Each topic may appear only once."""
+
+    def __init__(
+        self,
+        *,
+        changes: _abc.Iterable[Global___MirrorChange] | None = ...,
+        validate_only: _builtins.bool = ...,
+        change_id: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change_id", b"change_id", "changes", b"changes", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterMirrorsRequest: _TypeAlias = AlterMirrorsRequest  # noqa: Y015
+
+@_typing.final
+class MirrorChange(_message.Message):
+    """The next mirror state of one topic. Fields that are empty keep their current values."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    EXPECTED_VERSION_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    LINK_FIELD_NUMBER: _builtins.int
+    PEER_CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    PEER_TOPIC_ID_FIELD_NUMBER: _builtins.int
+    ORIGIN_ID_FIELD_NUMBER: _builtins.int
+    CUTS_FIELD_NUMBER: _builtins.int
+    BRANCHES_FIELD_NUMBER: _builtins.int
+    PROMOTIONS_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    expected_version: _builtins.int
+    """The topic's current MirrorRecord.version, or 0 if it has no such record. Otherwise the request gets
+    STALE_MIRROR_VERSION.
+    """
+    state: _metadata_pb2.TopicState.ValueType
+    """The new state, which may be the current one. A writable topic must be frozen before it can become a mirror, and
+    only a mirror can become TOPIC_PROMOTING.
+    """
+    link: _builtins.str
+    """As in MirrorRecord. It follows the rules for topic names, and is required unless the topic becomes writable."""
+    peer_cluster_id: _builtins.str
+    """As in MirrorRecord."""
+    peer_topic_id: _builtins.bytes
+    """As in MirrorRecord."""
+    origin_id: _builtins.bytes
+    """The source topic's origin id when a mirror is created; empty = the new topic's own id. For an existing topic it
+    must be empty or equal to the topic's origin id.
+    """
+    @_builtins.property
+    def cuts(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.MirrorCut]:
+        """New cuts, at most one per partition. Only allowed if the new state is TOPIC_MIRROR or TOPIC_PROMOTING."""
+
+    @_builtins.property
+    def branches(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.MirrorBranch]:
+        """Replaces the recorded branches of these partitions. All earlier branches are cleared when a topic changes from
+        another state to TOPIC_MIRROR.
+        """
+
+    @_builtins.property
+    def promotions(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.MirrorPromotion]:
+        """The log end offset of every partition. Required when a mirror or a promoting topic becomes writable or frozen,
+        and not allowed otherwise.
+        """
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        expected_version: _builtins.int = ...,
+        state: _metadata_pb2.TopicState.ValueType = ...,
+        link: _builtins.str = ...,
+        peer_cluster_id: _builtins.str = ...,
+        peer_topic_id: _builtins.bytes = ...,
+        origin_id: _builtins.bytes = ...,
+        cuts: _abc.Iterable[_metadata_pb2.MirrorCut] | None = ...,
+        branches: _abc.Iterable[_metadata_pb2.MirrorBranch] | None = ...,
+        promotions: _abc.Iterable[_metadata_pb2.MirrorPromotion] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MirrorChange: _TypeAlias = MirrorChange  # noqa: Y015
+
+@_typing.final
+class AlterMirrorsResponse(_message.Message):
+    """The result of the changes."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    MIRRORS_FIELD_NUMBER: _builtins.int
+    METADATA_INDEX_FIELD_NUMBER: _builtins.int
+    metadata_index: _builtins.int
+    """The metadata index at which the changes take effect."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """Why nothing was changed; absent on success."""
+
+    @_builtins.property
+    def mirrors(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.MirrorRecord]:
+        """The resulting records, in request order, also with validate_only."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        mirrors: _abc.Iterable[_metadata_pb2.MirrorRecord] | None = ...,
+        metadata_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "metadata_index", b"metadata_index", "mirrors", b"mirrors"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterMirrorsResponse: _TypeAlias = AlterMirrorsResponse  # noqa: Y015

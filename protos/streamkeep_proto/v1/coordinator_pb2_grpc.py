@@ -236,6 +236,11 @@ class AdminServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsResponse.FromString,
                 _registered_method=True)
+        self.AlterMirrors = channel.unary_unary(
+                '/streamkeep.v1.AdminService/AlterMirrors',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsResponse.FromString,
+                _registered_method=True)
 
 
 class AdminServiceServicer:
@@ -356,6 +361,14 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AlterMirrors(self, request, context):
+        """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
+        epochs. Requires feature level 10.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AdminServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -438,6 +451,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.FindTransactionHosts,
                     request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsResponse.SerializeToString,
+            ),
+            'AlterMirrors': grpc.unary_unary_rpc_method_handler(
+                    servicer.AlterMirrors,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -874,6 +892,33 @@ class AdminService:
             '/streamkeep.v1.AdminService/FindTransactionHosts',
             streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_coordinator__pb2.FindTransactionHostsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AlterMirrors(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.AdminService/AlterMirrors',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -115,6 +115,10 @@ class AdminServiceStub:
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]
     """Finds the brokers that host transactional ids. Creates `__transaction_state` on first use."""
+    AlterMirrors: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterMirrorsRequest, _coordinator_pb2.AlterMirrorsResponse]
+    """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
+    epochs. Requires feature level 10.
+    """
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
@@ -157,6 +161,10 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Finds the brokers that host consumer groups. Creates `__consumer_offsets` on first use."""
     FindTransactionHosts: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.FindTransactionHostsRequest, _coordinator_pb2.FindTransactionHostsResponse]  # type: ignore[assignment]
     """Finds the brokers that host transactional ids. Creates `__transaction_state` on first use."""
+    AlterMirrors: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterMirrorsRequest, _coordinator_pb2.AlterMirrorsResponse]  # type: ignore[assignment]
+    """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
+    epochs. Requires feature level 10.
+    """
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served to users. Only the active coordinator makes changes; the others answer NOT_ACTIVE. Any coordinator serves
@@ -292,6 +300,16 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_coordinator_pb2.FindTransactionHostsResponse, _abc.Awaitable[_coordinator_pb2.FindTransactionHostsResponse]]:
         """Finds the brokers that host transactional ids. Creates `__transaction_state` on first use."""
+
+    @_abc_1.abstractmethod
+    def AlterMirrors(
+        self,
+        request: _coordinator_pb2.AlterMirrorsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.AlterMirrorsResponse, _abc.Awaitable[_coordinator_pb2.AlterMirrorsResponse]]:
+        """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
+        epochs. Requires feature level 10.
+        """
 
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 

@@ -12,8 +12,8 @@ retriable codes are SHUTTING_DOWN, TIMED_OUT, UNAVAILABLE, NOT_LEADER, FENCED_LE
 LEADER_NOT_AVAILABLE, NOT_ENOUGH_REPLICAS, NOT_ENOUGH_REPLICAS_AFTER_APPEND, STALE_PARTITION_EPOCH,
 INELIGIBLE_REPLICA, REPLICA_NOT_AVAILABLE, REASSIGNMENT_IN_PROGRESS, ELIGIBLE_LEADERS_NOT_AVAILABLE,
 CORRUPT_BATCH, OUT_OF_ORDER_SEQUENCE, OFFSET_NOT_AVAILABLE, GROUP_LOADING, DISK_FULL, STORAGE_FAILED,
-DISK_STALLED, TRANSACTION_HOST_UNAVAILABLE, UNSTABLE_OFFSETS, CONCURRENT_TRANSACTIONS, NOT_ACTIVE, NO_QUORUM and
-NOT_INITIALIZED.
+DISK_STALLED, TRANSACTION_HOST_UNAVAILABLE, UNSTABLE_OFFSETS, CONCURRENT_TRANSACTIONS, NOT_ACTIVE, NO_QUORUM,
+NOT_INITIALIZED, UNKNOWN_MIRROR_VERSION and RESTORE_POINT_UNAVAILABLE.
 
 A broker may return UNKNOWN_TOPIC or UNKNOWN_PARTITION only because its metadata is behind. A client that has
 learned of the topic from a coordinator retries. docs/reference/clients.md explains how to handle each code.
@@ -101,6 +101,16 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     """
     INTERNAL_TOPIC: _ErrorCode.ValueType  # 52
     """The topic is internal. Clients may read it, but may not write to it, delete it or make the requested change."""
+    READ_ONLY_TOPIC: _ErrorCode.ValueType  # 53
+    """--- mirroring ---
+    The topic is a mirror or is frozen, so it cannot be changed here. The message names the other cluster.
+    """
+    STALE_MIRROR_VERSION: _ErrorCode.ValueType  # 54
+    """The topic's mirror state has changed since the client read it."""
+    UNKNOWN_MIRROR_VERSION: _ErrorCode.ValueType  # 55
+    """The client's mirror version is newer than the broker's: the broker will catch up."""
+    RESTORE_POINT_UNAVAILABLE: _ErrorCode.ValueType  # 56
+    """No consistent restore point could be taken this time."""
     CORRUPT_BATCH: _ErrorCode.ValueType  # 40
     """--- producing ---
     A checksum does not match. Either the bytes were corrupted in transit, or the client computes the checksum
@@ -304,6 +314,16 @@ alive.
 """
 INTERNAL_TOPIC: ErrorCode.ValueType  # 52
 """The topic is internal. Clients may read it, but may not write to it, delete it or make the requested change."""
+READ_ONLY_TOPIC: ErrorCode.ValueType  # 53
+"""--- mirroring ---
+The topic is a mirror or is frozen, so it cannot be changed here. The message names the other cluster.
+"""
+STALE_MIRROR_VERSION: ErrorCode.ValueType  # 54
+"""The topic's mirror state has changed since the client read it."""
+UNKNOWN_MIRROR_VERSION: ErrorCode.ValueType  # 55
+"""The client's mirror version is newer than the broker's: the broker will catch up."""
+RESTORE_POINT_UNAVAILABLE: ErrorCode.ValueType  # 56
+"""No consistent restore point could be taken this time."""
 CORRUPT_BATCH: ErrorCode.ValueType  # 40
 """--- producing ---
 A checksum does not match. Either the bytes were corrupted in transit, or the client computes the checksum

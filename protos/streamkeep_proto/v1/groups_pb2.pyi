@@ -732,10 +732,15 @@ class TopicOffsets(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     TOPIC_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    MIRROR_VERSION_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes. A re-created topic has a new id and no committed offsets."""
     topic: _builtins.str
     """The topic name; set only in responses, and empty if the topic no longer exists."""
+    mirror_version: _builtins.int
+    """Only in CommitOffsets from a mirror link: the topic's MirrorRecord.version. The offsets are rejected with
+    STALE_MIRROR_VERSION or UNKNOWN_MIRROR_VERSION if the topic has another version; 0 = no such check.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionOffset]:
         """Each partition appears once."""
@@ -746,10 +751,11 @@ class TopicOffsets(_message.Message):
         topic_id: _builtins.bytes = ...,
         topic: _builtins.str = ...,
         partitions: _abc.Iterable[Global___PartitionOffset] | None = ...,
+        mirror_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["mirror_version", b"mirror_version", "partitions", b"partitions", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -11,6 +11,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -21,6 +22,66 @@ else:
     from typing_extensions import TypeAlias as _TypeAlias, Never as _Never
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class _TopicState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _TopicStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_TopicState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    TOPIC_WRITABLE: _TopicState.ValueType  # 0
+    """Producers write to the topic. A topic without a MirrorRecord is in this state."""
+    TOPIC_FROZEN: _TopicState.ValueType  # 1
+    """New batches get READ_ONLY_TOPIC. Retries of stored batches are still acknowledged, and open transactions can end."""
+    TOPIC_MIRROR: _TopicState.ValueType  # 2
+    """A mirror link copies the topic from another cluster through MirrorAppend. Local retention does not apply."""
+    TOPIC_PROMOTING: _TopicState.ValueType  # 3
+    """Like TOPIC_MIRROR, but the writer is the command that is making the topic writable."""
+
+class TopicState(_TopicState, metaclass=_TopicStateEnumTypeWrapper):
+    """Who may write to a topic. Consumers and work queues can read it in every state."""
+
+TOPIC_WRITABLE: TopicState.ValueType  # 0
+"""Producers write to the topic. A topic without a MirrorRecord is in this state."""
+TOPIC_FROZEN: TopicState.ValueType  # 1
+"""New batches get READ_ONLY_TOPIC. Retries of stored batches are still acknowledged, and open transactions can end."""
+TOPIC_MIRROR: TopicState.ValueType  # 2
+"""A mirror link copies the topic from another cluster through MirrorAppend. Local retention does not apply."""
+TOPIC_PROMOTING: TopicState.ValueType  # 3
+"""Like TOPIC_MIRROR, but the writer is the command that is making the topic writable."""
+Global___TopicState: _TypeAlias = TopicState  # noqa: Y015
+
+class _CutKind:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _CutKindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_CutKind.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    CUT_TAIL: _CutKind.ValueType  # 0
+    """The records below the offset are kept, unless this replica's own compaction has passed the offset, in which case
+    the log is emptied. Compacted frames that were copied from the source do not count.
+    """
+    CUT_DIVERGED: _CutKind.ValueType  # 1
+    """Like CUT_TAIL, but the log is also emptied if the source had compacted frames beyond the offset. This is for a
+    source that has lost the records which replaced the compacted ones.
+    """
+    CUT_RESTART: _CutKind.ValueType  # 2
+    """All records are discarded, and the log begins again at the offset, which may be beyond its end."""
+
+class CutKind(_CutKind, metaclass=_CutKindEnumTypeWrapper):
+    """How a cut treats the records below its offset."""
+
+CUT_TAIL: CutKind.ValueType  # 0
+"""The records below the offset are kept, unless this replica's own compaction has passed the offset, in which case
+the log is emptied. Compacted frames that were copied from the source do not count.
+"""
+CUT_DIVERGED: CutKind.ValueType  # 1
+"""Like CUT_TAIL, but the log is also emptied if the source had compacted frames beyond the offset. This is for a
+source that has lost the records which replaced the compacted ones.
+"""
+CUT_RESTART: CutKind.ValueType  # 2
+"""All records are discarded, and the log begins again at the offset, which may be beyond its end."""
+Global___CutKind: _TypeAlias = CutKind  # noqa: Y015
 
 @_typing.final
 class MetadataEntry(_message.Message):
@@ -115,6 +176,7 @@ class MetadataRecord(_message.Message):
     ACL_FIELD_NUMBER: _builtins.int
     ACL_REMOVED_FIELD_NUMBER: _builtins.int
     QUOTA_FIELD_NUMBER: _builtins.int
+    MIRROR_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Marks the start of a term."""
@@ -191,6 +253,10 @@ class MetadataRecord(_message.Message):
     def quota(self) -> Global___QuotaRecord:
         """Replaces the quota of that principal and client id; one without limits deletes it."""
 
+    @_builtins.property
+    def mirror(self) -> Global___MirrorRecord:
+        """A topic's mirror state. From feature level 10 on."""
+
     def __init__(
         self,
         *,
@@ -213,12 +279,13 @@ class MetadataRecord(_message.Message):
         acl: Global___AclRecord | None = ...,
         acl_removed: Global___AclRecord | None = ...,
         quota: Global___QuotaRecord | None = ...,
+        mirror: Global___MirrorRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -1072,3 +1139,183 @@ class QuotaRecord(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__requests_per_s) -> _WhichOneofReturnType__requests_per_s | None: ...
 
 Global___QuotaRecord: _TypeAlias = QuotaRecord  # noqa: Y015
+
+@_typing.final
+class MirrorRecord(_message.Message):
+    """Replaces a topic's mirror state. The same entry raises the leader epochs of all partitions of the topic, unless it
+    creates the topic. From feature level 10 on.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    LINK_FIELD_NUMBER: _builtins.int
+    PEER_CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    PEER_TOPIC_ID_FIELD_NUMBER: _builtins.int
+    ORIGIN_ID_FIELD_NUMBER: _builtins.int
+    CUTS_FIELD_NUMBER: _builtins.int
+    BRANCHES_FIELD_NUMBER: _builtins.int
+    PROMOTIONS_FIELD_NUMBER: _builtins.int
+    CHANGE_ID_FIELD_NUMBER: _builtins.int
+    LAST_CUT_VERSION_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    state: Global___TopicState.ValueType
+    """Who may write to the topic."""
+    version: _builtins.int
+    """Increases by one with every change, starting at 1. A topic without a MirrorRecord has version 0."""
+    link: _builtins.str
+    """The name of the mirror link."""
+    peer_cluster_id: _builtins.str
+    """The other cluster: the source of a mirror, or the cluster to which the writers of a frozen topic are moving."""
+    peer_topic_id: _builtins.bytes
+    """The topic's id in the other cluster, 16 bytes; empty = unknown."""
+    origin_id: _builtins.bytes
+    """The id that the topic has in the cluster where it was first created, 16 bytes. It never changes."""
+    change_id: _builtins.bytes
+    """The change_id of the request that made this version."""
+    last_cut_version: _builtins.int
+    """The version that added the latest cut; 0 = none. State that was derived from the records of an earlier version
+    may include records that no longer exist.
+    """
+    @_builtins.property
+    def cuts(self) -> _containers.RepeatedCompositeFieldContainer[Global___MirrorCut]:
+        """The truncations that a replica must apply before it leads, oldest first. A cut is dropped when a later one
+        covers it.
+        """
+
+    @_builtins.property
+    def branches(self) -> _containers.RepeatedCompositeFieldContainer[Global___MirrorBranch]:
+        """Where the latest failover left the source's log, by partition."""
+
+    @_builtins.property
+    def promotions(self) -> _containers.RepeatedCompositeFieldContainer[Global___MirrorPromotion]:
+        """Where the topic last changed from a mirror to a writable topic, by partition."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        state: Global___TopicState.ValueType = ...,
+        version: _builtins.int = ...,
+        link: _builtins.str = ...,
+        peer_cluster_id: _builtins.str = ...,
+        peer_topic_id: _builtins.bytes = ...,
+        origin_id: _builtins.bytes = ...,
+        cuts: _abc.Iterable[Global___MirrorCut] | None = ...,
+        branches: _abc.Iterable[Global___MirrorBranch] | None = ...,
+        promotions: _abc.Iterable[Global___MirrorPromotion] | None = ...,
+        change_id: _builtins.bytes = ...,
+        last_cut_version: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "change_id", b"change_id", "cuts", b"cuts", "last_cut_version", b"last_cut_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MirrorRecord: _TypeAlias = MirrorRecord  # noqa: Y015
+
+@_typing.final
+class MirrorCut(_message.Message):
+    """Declares void the records of a partition that are at or above `offset` and have an epoch below `leader_epoch`. A
+    batch that contains `offset` is removed whole.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    """The partition number, from 0."""
+    offset: _builtins.int
+    """At least 0."""
+    leader_epoch: _builtins.int
+    """The first leader epoch after the cut. The coordinator sets it."""
+    kind: Global___CutKind.ValueType
+    """How the records below the offset are treated."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+        kind: Global___CutKind.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kind", b"kind", "leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MirrorCut: _TypeAlias = MirrorCut  # noqa: Y015
+
+@_typing.final
+class MirrorBranch(_message.Message):
+    """The point at which a partition's log and its former source's log go separate ways."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    SOURCE_EPOCH_FIELD_NUMBER: _builtins.int
+    STABLE_OFFSET_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    """The partition number, from 0."""
+    offset: _builtins.int
+    """The two logs agree below this offset."""
+    source_epoch: _builtins.int
+    """The source's leader epoch of the record before `offset`; 0 = unknown."""
+    stable_offset: _builtins.int
+    """The first offset of the earliest transaction that was open at `offset`, else `offset`."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        source_epoch: _builtins.int = ...,
+        stable_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "partition", b"partition", "source_epoch", b"source_epoch", "stable_offset", b"stable_offset"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MirrorBranch: _TypeAlias = MirrorBranch  # noqa: Y015
+
+@_typing.final
+class MirrorPromotion(_message.Message):
+    """The point at which a partition became writable. The producers of earlier batches belong to another cluster, whose
+    producer ids overlap with this cluster's, so a leader forgets them.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    partition: _builtins.int
+    """The partition number, from 0."""
+    offset: _builtins.int
+    """The log end offset at the promotion."""
+    leader_epoch: _builtins.int
+    """The first leader epoch in which the partition was writable. The coordinator sets it."""
+    def __init__(
+        self,
+        *,
+        partition: _builtins.int = ...,
+        offset: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "offset", b"offset", "partition", b"partition"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MirrorPromotion: _TypeAlias = MirrorPromotion  # noqa: Y015

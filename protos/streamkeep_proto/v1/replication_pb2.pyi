@@ -265,6 +265,7 @@ class ReplicaPush(_message.Message):
     LOG_START_OFFSET_FIELD_NUMBER: _builtins.int
     END_FIELD_NUMBER: _builtins.int
     PROBE_FIELD_NUMBER: _builtins.int
+    COMPACTION_LIMIT_FIELD_NUMBER: _builtins.int
     FRAMES_FIELD_NUMBER: _builtins.int
     subscription: _builtins.int
     """The subscription id from the FollowStart."""
@@ -278,6 +279,8 @@ class ReplicaPush(_message.Message):
     """The leader's log start offset. The follower may delete the records below it."""
     probe: _builtins.int
     """Increases when the leader needs proof that it has not been replaced. The follower acknowledges a new value at once."""
+    compaction_limit: _builtins.int
+    """For a mirror topic: the offset below which the follower may compact its log; 0 = unchanged."""
     frames: _builtins.bytes
     """Whole frames exactly as stored in the leader's log (a serialized LogSegment). Empty if the push is only an
     update.
@@ -295,11 +298,12 @@ class ReplicaPush(_message.Message):
         log_start_offset: _builtins.int = ...,
         end: Global___FollowEnd | None = ...,
         probe: _builtins.int = ...,
+        compaction_limit: _builtins.int = ...,
         frames: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["end", b"end"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["end", b"end", "frames", b"frames", "high_watermark", b"high_watermark", "log_start_offset", b"log_start_offset", "previous_end_offset", b"previous_end_offset", "probe", b"probe", "subscription", b"subscription"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["compaction_limit", b"compaction_limit", "end", b"end", "frames", b"frames", "high_watermark", b"high_watermark", "log_start_offset", b"log_start_offset", "previous_end_offset", b"previous_end_offset", "probe", b"probe", "subscription", b"subscription"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
