@@ -141,6 +141,7 @@ class BrokerServices:
             self.hosts.group_service.service(),
             QueuesService(self.hosts.groups).service(),
             self.hosts.transaction_service,
+            self.hosts.restore_point_service,
             replication_service(replicate=self._replicate, hashes=hashes),
             *further,
         )

@@ -12,6 +12,7 @@ from streamkeep_proto.v1 import mirroring_pb2 as mirroring
 from streamkeep_proto.v1 import queues_pb2 as queues
 from streamkeep_proto.v1 import raft_pb2 as raft
 from streamkeep_proto.v1 import replication_pb2 as replication
+from streamkeep_proto.v1 import restore_points_pb2 as points
 from streamkeep_proto.v1 import settings_pb2 as settings
 from streamkeep_proto.v1 import transactions_pb2 as transactions
 
@@ -26,6 +27,7 @@ QUORUM_SERVICE = "streamkeep.v1.QuorumService"
 GROUP_SERVICE = "streamkeep.v1.GroupService"
 QUEUE_SERVICE = "streamkeep.v1.QueueService"
 TRANSACTION_SERVICE = "streamkeep.v1.TransactionService"
+RESTORE_POINT_SERVICE = "streamkeep.v1.RestorePointService"
 REPLICATION_SERVICE = "streamkeep.v1.ReplicationService"
 MIRROR_SERVICE = "streamkeep.v1.MirrorService"
 SETTINGS_SERVICE = "streamkeep.v1.SettingsService"
@@ -239,6 +241,24 @@ DESCRIBE_TRANSACTION = UnaryMethod(
     f"/{TRANSACTION_SERVICE}/DescribeTransaction",
     transactions.DescribeTransactionRequest,
     transactions.DescribeTransactionResponse,
+)
+
+# --- RestorePointService ---
+TAKE_RESTORE_POINT = UnaryMethod(
+    f"/{RESTORE_POINT_SERVICE}/TakeRestorePoint",
+    points.TakeRestorePointRequest,
+    points.TakeRestorePointResponse,
+)
+HOLD_COMMITS = UnaryMethod(
+    f"/{RESTORE_POINT_SERVICE}/HoldCommits", points.HoldCommitsRequest, points.HoldCommitsResponse
+)
+RELEASE_COMMITS = UnaryMethod(
+    f"/{RESTORE_POINT_SERVICE}/ReleaseCommits", points.ReleaseCommitsRequest, points.ReleaseCommitsResponse
+)
+READ_GROUP_POSITIONS = UnaryMethod(
+    f"/{RESTORE_POINT_SERVICE}/ReadGroupPositions",
+    points.TakeRestorePointRequest,
+    points.ReadGroupPositionsResponse,
 )
 
 # --- ReplicationService ---

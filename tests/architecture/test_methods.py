@@ -15,6 +15,7 @@ from streamkeep_proto.v1 import (
     queues_pb2,
     raft_pb2,
     replication_pb2,
+    restore_points_pb2,
     settings_pb2,
     transactions_pb2,
 )
@@ -29,6 +30,7 @@ PROTOS = (
     queues_pb2,
     raft_pb2,
     replication_pb2,
+    restore_points_pb2,
     settings_pb2,
     transactions_pb2,
 )

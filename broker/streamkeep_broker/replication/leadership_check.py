@@ -78,6 +78,13 @@ class LeadershipCheck:
             for probe in probes.values():
                 probe.cancel()
 
+    async def update_metadata(self) -> bool:
+        """Wait until this broker has applied all metadata that was committed before this call.
+
+        Returns False if the coordinators do not confirm that within CONFIRM_TIMEOUT_S.
+        """
+        return await self._catch_up_with_quorum(self._clock.monotonic() + CONFIRM_TIMEOUT_S)
+
     def _leads(self, partition: Partition, leader_epoch: int) -> bool:
         current = self._image().partition(*partition.log.key)
         return partition.leads and current is not None and current.leader_epoch == leader_epoch

@@ -19,6 +19,7 @@ from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_broker.services.groups import GroupsService
 from streamkeep_broker.services.lag_monitor import LagMonitor
 from streamkeep_broker.services.offsets import OffsetsService
+from streamkeep_broker.services.restore_points import RestorePointsService
 from streamkeep_broker.services.transaction_participants import ParticipantsService
 from streamkeep_broker.services.transactional_writes import abort_overtaken
 from streamkeep_broker.services.transactions import TransactionsService, transaction_service
@@ -78,6 +79,9 @@ class Hosts:
         self.group_service = GroupsService(self.groups, access.throttling)
         self.transaction_service = self._transaction_service()
         self.lag_monitor = LagMonitor(self.groups, self._peers)
+        self.restore_point_service = RestorePointsService(
+            self._peers, self.groups, self.transactions, leadership_check, clock
+        ).service()
 
     def background_work(self) -> list[Coroutine[Any, Any, None]]:
         """Return the coroutines to run once the broker is unfenced."""
@@ -163,4 +167,4 @@ class Hosts:
         """Return the handler for a call that this broker makes to itself."""
         if method is LIST_OFFSETS:
             return self._offsets.list_offsets
-        return self.transaction_service.unary[method]
+        return self.restore_point_service.unary.get(method) or self.transaction_service.unary[method]

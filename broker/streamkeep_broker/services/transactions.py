@@ -179,11 +179,13 @@ def transaction_service(host: TransactionsService, participants: ParticipantsSer
         methods.STAGE_OFFSETS: participants.stage_offsets,
         methods.WRITE_MARKERS: participants.write_markers,
     }
-    unary = {method: _with_error_response(each, method.response_type) for method, each in handlers.items()}
+    unary = {method: with_error_response(each, method.response_type) for method, each in handlers.items()}
     return Service(methods.TRANSACTION_SERVICE, unary, streams={})
 
 
-def _with_error_response(handler: UnaryHandler, response_type: Callable[..., Message]) -> UnaryHandler:
+def with_error_response(handler: UnaryHandler, response_type: Callable[..., Message]) -> UnaryHandler:
+    """Wrap an RPC handler so that a StreamkeepError becomes the `error` field of its response."""
+
     async def handle(request: Message, call: CallInfo) -> Message:
         try:
             return await handler(request, call)

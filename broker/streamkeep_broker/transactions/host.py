@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
@@ -21,9 +21,11 @@ from streamkeep_broker.hosting.host import Host
 from streamkeep_broker.hosting.store import Record, ShardLog, Store
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.transactions import machine
+from streamkeep_broker.transactions.commit_hold import CommitHold
 from streamkeep_broker.transactions.participants import Participant, unpack
 from streamkeep_common.errors import (
     NotLeaderError,
+    RestorePointUnavailableError,
     StreamkeepError,
     TransactionHostUnavailableError,
     UnsupportedFeatureError,
@@ -34,6 +36,7 @@ from streamkeep_common.topics import TRANSACTIONS_TOPIC, partition_of_transactio
 from streamkeep_proto.v1.transactions_pb2 import (
     ABORTED_BY_TIMEOUT,
     TRANSACTION_ONGOING,
+    TRANSACTION_PREPARE_COMMIT,
     AbortTransactionRequest,
     TransactionRecord,
 )
@@ -76,7 +79,8 @@ class TransactionShard:
     each.
     """
 
-    def __init__(self, log: ShardLog, environment: TransactionEnvironment) -> None:
+    def __init__(self, log: ShardLog, environment: TransactionEnvironment, hold: CommitHold[Any]) -> None:
+        self._hold = hold
         self.store = Store(log)
         self.records: dict[str, TransactionRecord] = {}
         self._environment = environment
@@ -100,11 +104,15 @@ class TransactionShard:
         """Apply a state transition to a transactional id.
 
         Waits until the result is replicated, and returns the id's record and whether the transition changed
-        it.
+        it. A transition that would decide a commit first waits while a restore point is being taken.
         """
-        if self._is_overdue(transactional_id):
-            await self._time_out(transactional_id)
-        context = await self._context(transactional_id)
+        while True:
+            if self._is_overdue(transactional_id):
+                await self._time_out(transactional_id)
+            context = await self._context(transactional_id)
+            if not (self._hold.is_active and self._would_commit(transactional_id, transition, context)):
+                break
+            await self._hold.wait()
         async with self.store.confirmed():
             before = self.records.get(transactional_id)
             record = transition(before, context)
@@ -126,6 +134,14 @@ class TransactionShard:
     def missing_markers(self, transactional_id: str) -> list[Participant]:
         completion = self._completions.get(transactional_id)
         return [] if completion is None else list(completion.missing)
+
+    def commits_in_progress(self) -> list[asyncio.Task[None]]:
+        """Return the tasks that are sending the markers of committed transactions."""
+        return [
+            completion.task
+            for transactional_id, completion in self._completions.items()
+            if self.records[transactional_id].state == TRANSACTION_PREPARE_COMMIT
+        ]
 
     def find_open(self, producer_id: int) -> str | None:
         """Return the transactional id under which this producer has an open transaction, if any."""
@@ -175,6 +191,16 @@ class TransactionShard:
         producer_id = await self._environment.next_producer_id(transactional_id) if is_needed else 0
         return machine.Context(self._retention_clock.stamp_ms(), producer_id)
 
+    def _would_commit(
+        self, transactional_id: str, transition: machine.Transition, context: machine.Context
+    ) -> bool:
+        before = self.records.get(transactional_id)
+        try:
+            after = transition(before, context)
+        except StreamkeepError:  # The caller applies the transition again, and reports the error.
+            return False
+        return after is not before and after.state == TRANSACTION_PREPARE_COMMIT
+
     def _is_overdue(self, transactional_id: str) -> bool:
         return self._deadlines_s.get(transactional_id, float("inf")) <= self._clock.monotonic()
 
@@ -188,6 +214,8 @@ class TransactionShard:
     def _write(self, transactional_id: str, record: TransactionRecord) -> None:
         """Append a transactional id's new state to the log and apply it. On an error, nothing changes."""
         self.store.append([(transactional_id.encode(), record.SerializeToString())])
+        if record.state == TRANSACTION_PREPARE_COMMIT:
+            self._hold.commit_decided()
         self.records[transactional_id] = record
         self._unsaved.pop(transactional_id, None)
         self._follow_up(transactional_id, record)
@@ -231,9 +259,35 @@ class TransactionHost(Host[TransactionShard]):
     def __init__(self, environment: TransactionEnvironment) -> None:
         super().__init__(environment.clock, expiry_interval_s=EXPIRY_S)
         self._environment = environment
+        # Ids begin at the current time, so that a restarted broker does not accept the id of an earlier hold.
+        first_id = max(0, environment.clock.now_ms()) * 1_000
+        self._hold = CommitHold[dict[int, TransactionShard]](environment.clock, first_id)
+
+    async def hold_commits(self, hold_s: float) -> tuple[int, list[int]]:
+        """Delay new commits for up to `hold_s`, and wait until the markers of earlier commits are stored.
+
+        Returns an id for `release_commits`, and the `__transaction_state` partitions that the hold covers.
+        """
+        hold_id, shards = await self._hold.acquire(hold_s, self.all_shards)
+        tasks = [task for shard in shards.values() for task in shard.commits_in_progress()]
+        if tasks and (await asyncio.wait(tasks, timeout=MARKER_WAIT_S))[1]:
+            self._hold.release(hold_id)
+            raise TransactionHostUnavailableError("a committed transaction is still waiting for its markers")
+        return hold_id, list(shards)
+
+    async def release_commits(self, hold_id: int) -> None:
+        """End a hold. Raises StreamkeepError if a transaction may have been committed since it began."""
+        shards = self._hold.release(hold_id)
+        if shards is None:
+            raise RestorePointUnavailableError(
+                "the hold on commits ended before the restore point was complete"
+            )
+        if not shards.items() <= self.all_shards().items():
+            raise NotLeaderError(f"a partition of {TRANSACTIONS_TOPIC} has changed its leader")
+        await self.confirm_all()
 
     def find(self, key: str) -> TransactionShard:
         return self._serving(partition_of_transactional_id(key), f"transactional id '{key}'")
 
     def _create_shard(self, log: ShardLog) -> TransactionShard:
-        return TransactionShard(log, self._environment)
+        return TransactionShard(log, self._environment, self._hold)

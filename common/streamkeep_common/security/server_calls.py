@@ -20,6 +20,9 @@ _BROKER_CALLS: Final = (
     methods.WATCH.path,
     methods.REPLICATE.path,
     methods.ADD_TO_TRANSACTION.path,
+    methods.HOLD_COMMITS.path,
+    methods.RELEASE_COMMITS.path,
+    methods.READ_GROUP_POSITIONS.path,
 )
 _FORWARDED_CALLS: Final = frozenset(
     method.path

@@ -15,6 +15,7 @@ from streamkeep_common.access.rules import (
     Proceed,
     Rule,
     Rules,
+    check_count,
     keep_visible,
     require,
     whole_call,
@@ -31,6 +32,7 @@ from streamkeep_common.authorization.terms import (
 )
 from streamkeep_common.errors import to_proto
 from streamkeep_common.topics import TRANSACTIONS_TOPIC
+from streamkeep_proto.v1.restore_points_pb2 import TakeRestorePointRequest, TakeRestorePointResponse
 from streamkeep_proto.v1.transactions_pb2 import (
     AbortTransactionRequest,
     DescribeTransactionRequest,
@@ -54,6 +56,10 @@ def transaction_rules(members: Members) -> Rules:
         methods.ABORT_TRANSACTION: Rule(whole_call(_check_abort), audited=True, between_servers=True),
         methods.WRITE_MARKERS: Rule(whole_call(_check_markers), audited=True, between_servers=True),
         methods.ADD_TO_TRANSACTION: BROKERS_ONLY,
+        methods.TAKE_RESTORE_POINT: Rule(_take_restore_point),
+        methods.HOLD_COMMITS: BROKERS_ONLY,
+        methods.RELEASE_COMMITS: BROKERS_ONLY,
+        methods.READ_GROUP_POSITIONS: BROKERS_ONLY,
     }
 
 
@@ -95,6 +101,21 @@ def _check_markers(caller: Caller, request: WriteMarkersRequest) -> Refusal:
         or caller.check(DESCRIBE, CLUSTER)
         or caller.check(DESCRIBE, TOPIC, TRANSACTIONS_TOPIC)
     )
+
+
+async def _take_restore_point(
+    caller: Caller, request: TakeRestorePointRequest, proceed: Proceed
+) -> TakeRestorePointResponse:
+    """Authorize a restore point, and remove from it the groups that the caller may not describe."""
+    require(caller.check(CLUSTER_ACTION, CLUSTER))
+    check_count(len(request.topic_ids))
+    for topic_id in request.topic_ids:
+        if (refusal := caller.check_topic_id(DESCRIBE, topic_id)) is not None:
+            return TakeRestorePointResponse(error=to_proto(refusal))
+    response: TakeRestorePointResponse = await proceed(request)
+    if response.HasField("point"):
+        await keep_visible(response.point.groups, lambda each: caller.may(DESCRIBE, GROUP, each.group))
+    return response
 
 
 async def _list_transactions(
