@@ -71,7 +71,7 @@ class Run:
         self.log, self.now_ms, self.unfinished = Log(rng), 1_000, {}
         self.log_starts = dict.fromkeys(PARTITIONS, 0)
         self.capacities, self.last_settlements, self.slots = {}, {}, {}
-        self.journal = Journal(self.slots)
+        self.journal = Journal()
         self.dispatcher = Dispatcher(self.definition, self.journal.state, LIMITS)
         for partition in PARTITIONS:
             self.dispatcher.expire(partition, 0)
@@ -197,7 +197,8 @@ class Run:
 
     def fail_over(self):
         self.store()
-        before, self.journal = self.journal.state, Journal(self.slots)
+        before, self.journal = self.journal.state, Journal()
+        list(self.journal.replay(self.slots))
         after = self.journal.state
         assert sorted(after) == sorted(before)
         assert (after.header, after.cursors, after.holders) == (before.header, before.cursors, before.holders)

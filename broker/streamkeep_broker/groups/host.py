@@ -172,6 +172,9 @@ class GroupHost(Host[GroupShard]):
             hint = leader_hint(self.topics.image, topic.partitions[partition_of_group(group)])
             error.leader.CopyFrom(hint or error.leader)
 
+    def _restore_steps(self, shard: GroupShard) -> Iterable[None]:
+        return shard.queues.restore()
+
     def _create_shard(self, log: ShardLog) -> GroupShard:
         return GroupShard(log, self._environment, self._frames)
 

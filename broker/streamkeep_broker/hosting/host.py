@@ -8,6 +8,7 @@ CoordinatorShard, and `Host` to its CoordinatorRuntime.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Iterator
@@ -85,6 +86,10 @@ class Host(ABC, Generic[S]):
 
     @abstractmethod
     def _create_shard(self, log: ShardLog) -> S: ...
+
+    def _restore_steps(self, shard: S) -> Iterable[None]:  # noqa: ARG002
+        """Return the steps of `restore`. Iterating over them does the work. By default there are none."""
+        return ()
 
     # --- requests ---
 
@@ -183,6 +188,18 @@ class Host(ABC, Generic[S]):
         if partition not in self._unsupported:
             try:
                 self._shards[partition].replay(records)
+            except UnsupportedFeatureError as error:
+                self._refuse(partition, error)
+
+    async def restore(self, partition: int) -> None:
+        """Build the state that can be derived only after all of the partition's records have been replayed.
+
+        Other tasks run between the steps, because a broker that misses its heartbeats is fenced.
+        """
+        if partition not in self._unsupported:
+            try:
+                for _ in self._restore_steps(self._shards[partition]):
+                    await asyncio.sleep(0)
             except UnsupportedFeatureError as error:
                 self._refuse(partition, error)
 

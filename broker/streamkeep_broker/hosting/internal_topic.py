@@ -100,6 +100,7 @@ class InternalTopic:
 
     async def _load(self, number: int, log: _LeaderLog) -> None:
         await log.replay(partial(self._host.replay, number))
+        await self._host.restore(number)
         self._host.loaded(number)
 
 

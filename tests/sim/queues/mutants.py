@@ -31,9 +31,9 @@ async def send_before_stored(self, correct=HostedQueue._store_change):
         await correct(self)
 
 
-def apply_every_slot(self, slots, correct=Journal.__init__):
+def apply_every_slot(self, slots, correct=Journal.replay):
     generation = slots[0].generation if slots else 0
-    correct(
+    return correct(
         self, {number: QueueSlot(generation=generation, change=each.change) for number, each in slots.items()}
     )
 
@@ -74,7 +74,7 @@ MUTANTS = (
         "old-generation-applied",
         "a new host applies slots of an earlier generation",
         Journal,
-        "__init__",
+        "replay",
         apply_every_slot,
     ),
     _mutant(

@@ -14,7 +14,7 @@ from streamkeep.errors import (
     UnknownTopicError,
     UnsupportedFeatureError,
 )
-from streamkeep_broker.groups.queues import dispatcher, queues
+from streamkeep_broker.groups.queues import dispatcher, queues, state
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_common.topics import OFFSETS_TOPIC, partition_of_group
 from tests.simulated.queues.world import numbered, on_cluster
@@ -125,6 +125,41 @@ def test_failing_jobs_beyond_the_limit_are_reported_and_none_is_lost(monkeypatch
         assert sorted(done) == list(range(1_000))
 
     on_cluster(story)
+
+
+def test_a_broker_that_takes_over_a_full_queue_keeps_serving_its_other_tasks(monkeypatch):
+    """A broker that blocks its event loop misses heartbeats and is fenced, and so is each successor."""
+    limits, steps = dispatcher.Limits(turn_records=20), [0]
+    monkeypatch.setattr(dispatcher, "Limits", lambda: limits)
+    monkeypatch.setattr(state, "ROWS_PER_STEP", 20)
+
+    def counted(method):
+        def call(*arguments):
+            if not steps[-1]:
+                asyncio.get_running_loop().call_soon(steps.append, 0)
+            steps[-1] += 1
+            return method(*arguments)
+
+        return call
+
+    async def story(world):
+        async def handle(job):
+            if job.delivery_count == 1:
+                raise Retry(after_ms=20_000 + job.offset % 2)  # Each job becomes a separate range.
+
+        await world.send(numbered(1_000))
+        async with world.working(handle, concurrency=10):
+            await world.described(lambda info: info.waiting == 1_000)
+        await asyncio.sleep(25)
+        for name in ("_overwrite", "at"):
+            monkeypatch.setattr(state.QueueState, name, counted(getattr(state.QueueState, name)))
+        world.cluster.brokers[await world.host()].kill()
+        async with world.working(handle, concurrency=10):
+            await world.drained()
+
+    on_cluster(story, nodes=3)
+    assert sum(steps) > 1_000
+    assert max(steps) < 200, "the most operations on ranges without yielding to the event loop"
 
 
 def test_a_cluster_below_the_feature_level_refuses_queues(monkeypatch):

@@ -33,6 +33,9 @@ class KeptState:
         assert self.events[-1][0] == "elected"
         self.values.update(records)
 
+    async def restore(self, partition: int) -> None:
+        assert self.events[-1][0] == "elected"
+
     def loaded(self, partition: int) -> None:
         self.events.append(("loaded", partition))
 

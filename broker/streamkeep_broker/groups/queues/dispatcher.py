@@ -55,7 +55,7 @@ class Limits(NamedTuple):
     Each may need its own entry in a snapshot, which must fit into one batch.
     """
     blocked: int = 1_000_000
-    turn_records: int = 10_000
+    turn_records: int = 5_000
     turn_bytes: int = 4 * MIB
 
 
@@ -335,7 +335,7 @@ class Dispatcher:
         by_load = sorted(() if self.state.header.is_paused else capacities, key=self.leased_to)
         rooms = {each: room for each in by_load if (room := capacities[each] - self.leased_to(each)) > 0}
         turn = Turn(rooms, self._limits, now_ms)
-        self._collect_due(now_ms)
+        self._collect_due(turn)
         for partition, is_suspect in list(self._due):
             self._lease_due(turn, records, partition, is_suspect=is_suspect)
         for partition in list(self._rebuilding):
@@ -345,9 +345,11 @@ class Dispatcher:
                 self._lease_new(turn, records, partition)
         return turn
 
-    def _collect_due(self, now_ms: int) -> None:
+    def _collect_due(self, turn: Turn) -> None:
+        """Find the waiting records that have become due, as far as the turn's work limit allows."""
         timers = self.state.timers
-        while timers and timers[0][0] <= now_ms:
+        while timers and timers[0][0] <= turn.now_ms and turn.records_left > 0:
+            turn.records_left -= 1
             time_ms, partition, start = heappop(timers)
             each = self.state.at(partition, start)
             if each is not None and (each.start, each.state, each.time_ms) == (start, WAITING, time_ms):
@@ -366,7 +368,7 @@ class Dispatcher:
                 heappop(starts)
                 heappush(self.state.timers, (each.time_ms, partition, each.start))
             elif (frame := records.old_frame(partition, each.start)) and self._lease_again(turn, frame, each):
-                self._collect_due(turn.now_ms)
+                self._collect_due(turn)
             else:
                 return
         if self._due.pop((partition, is_suspect)):

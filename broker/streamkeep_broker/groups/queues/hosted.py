@@ -108,25 +108,24 @@ class Link:
 
 
 class HostedQueue:
-    """A work queue that this broker hosts.
-
-    Raises UnsupportedFeatureError if a newer broker version stored its state.
-    """
+    """A work queue that this broker hosts. `journal` must already have replayed the queue's stored state."""
 
     def __init__(
         self,
         group: Group,
+        journal: Journal,
         store: GroupStore,
         membership: Membership,
         environment: GroupEnvironment,
+        *,
         cache: FrameCache,
     ) -> None:
         assert group.queue is not None, "the group is a queue"
         self.group = group
         self.definition = group.queue
         self.links: dict[str, Link] = {}
-        self._journal = Journal(group.queue_slots)
-        self.state = self._journal.state
+        self._journal = journal
+        self.state = journal.state
         self.dispatcher = Dispatcher(self.definition, self.state)
         self._tasks = BackgroundTasks(f"queue {group.name}", environment.on_failure)
         self.reader = TopicReader(self, environment, cache, self._tasks)

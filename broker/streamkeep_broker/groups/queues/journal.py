@@ -8,7 +8,7 @@ to replay millions of records.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
@@ -29,19 +29,24 @@ the queue over.
 class Journal:
     """Stores one queue's state as a snapshot and later changes, under numbered keys (slots) of
     `__consumer_offsets`.
-
-    `slots` holds the latest stored value of each.
     """
 
-    def __init__(self, slots: Mapping[int, QueueSlot]) -> None:
+    def __init__(self) -> None:
         self.state = QueueState()
+        self._generation = self._next_slot = self._rows = 0
+
+    def replay(self, slots: Mapping[int, QueueSlot]) -> Iterator[None]:
+        """Rebuild the queue's state from the latest stored value of each slot.
+
+        This generator yields after each bounded step. It raises UnsupportedFeatureError if a newer broker
+        version stored the state.
+        """
         self._generation = slots[0].generation if 0 in slots else 0
-        self._next_slot = self._rows = 0
         while (slot := slots.get(self._next_slot)) is not None and slot.generation == self._generation:
             change = QueueChange.FromString(slot.change)
             if len(UnknownFieldSet(change)):
                 raise UnsupportedFeatureError("a queue has state that this broker version does not support")
-            self.state.apply(change)
+            yield from self.state.replay(change)
             self._advance(self._next_slot, change)
 
     def write(self, append: Callable[[int, QueueSlot], None]) -> None:

@@ -72,10 +72,16 @@ class Queues:
 
     # --- lifecycle ---
 
-    def start(self) -> None:
+    def restore(self) -> Iterator[None]:
+        """Rebuild the state of every stored queue. This generator yields after each bounded step."""
         for group in self._store.groups:
             if group.queue is not None:
-                self._host(group)
+                yield from self._restore(group)
+
+    def start(self) -> None:
+        """Start the queues that `restore` has rebuilt."""
+        for queue in self:
+            queue.start()
 
     def stop(self) -> None:
         for queue in self:
@@ -104,14 +110,17 @@ class Queues:
         if kind == "queue" and value is None:
             self._hosted.pop(key.queue.group).stop()
         elif kind == "queue":
-            self._host(self._store.existing(key.queue.group))
+            list(self._restore(self._store.existing(key.queue.group)))  # A new queue has almost no state.
+            self._hosted[key.queue.group].start()
         elif kind in ("member", "producer") and (queue := self._hosted.get(getattr(key, kind).group)):
             queue.wake()
 
-    def _host(self, group: Group) -> None:
-        queue = HostedQueue(group, self._store, self._membership, self._environment, self._cache)
-        self._hosted[group.name] = queue
-        queue.start()
+    def _restore(self, group: Group) -> Iterator[None]:
+        journal = Journal()
+        yield from journal.replay(group.queue_slots)
+        self._hosted[group.name] = HostedQueue(
+            group, journal, self._store, self._membership, self._environment, cache=self._cache
+        )
 
     # --- creation ---
 
@@ -235,7 +244,7 @@ def _creation(name: str, expected: JoinQueue, start_offsets: Sequence[int]) -> l
 
     The queue's definition is the last change, because applying it starts the queue.
     """
-    journal, changes = Journal({}), [group_change(name, GroupRecord(protocol_type=PROTOCOL_TYPE))]
+    journal, changes = Journal(), [group_change(name, GroupRecord(protocol_type=PROTOCOL_TYPE))]
     journal.state.header.topic_id = expected.topic_id
     for partition, offset in enumerate(start_offsets):
         journal.state.set_cursor(partition, Cursor(offset))

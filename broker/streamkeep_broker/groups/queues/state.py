@@ -4,8 +4,8 @@ An offset below its partition's cursor is finished unless it lies in a range. Wi
 unfinished record of each key, its *head*, has a range. The later records of that key below the cursor are
 unfinished by implication.
 
-Every modification is also noted in a pending change, which `change` returns for storing. `apply`
-replays such a change, so a new host has exactly the state of the previous one.
+Every modification is also noted in a pending change, which `change` returns for storing. `replay`
+applies such a change, so a new host has exactly the state of the previous one.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ found.
 NO_KEY = 0
 SUSPECT_LOSSES = 2
 """A record whose worker has died this many times while holding it is suspected of crashing workers."""
+ROWS_PER_STEP = 1_000
+"""How many stored ranges are replayed before other tasks get to run."""
 
 
 class Range(NamedTuple):
@@ -110,6 +112,7 @@ class QueueState:
         empties it. An entry may be outdated."""
         self._ranges: dict[int, tuple[list[int], list[Range]]] = {}
         """Each partition's ranges in offset order, with their starts as a separate list for bisection."""
+        self._replayed_rows = 0
         self._taken_header = Header()
         self._new_rows: list[Range] = []
         self._new_cursors: dict[int, Cursor] = {}
@@ -219,8 +222,8 @@ class QueueState:
         self._taken_header = replace(self.header)
         self._new_rows, self._new_cursors, self._new_holders = [], {}, {}
 
-    def apply(self, change: QueueChange) -> None:
-        """Replay a stored change."""
+    def replay(self, change: QueueChange) -> Iterator[None]:
+        """Apply a stored change. This generator yields after each bounded step."""
         self.header = Header(**{each.name: getattr(change, each.name) for each in fields(Header)})
         for cursor in change.cursors:
             self.set_cursor(cursor.partition, Cursor(cursor.offset, cursor.leader_epoch))
@@ -228,6 +231,9 @@ class QueueState:
             self.set_holder(holder.member_id, Holder(holder.number, holder.settled))
         for row in _decode_rows(change):
             self._overwrite(row)
+            self._replayed_rows += 1
+            if self._replayed_rows % ROWS_PER_STEP == 0:
+                yield
         self.clear_change()
 
 
