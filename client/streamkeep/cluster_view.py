@@ -15,6 +15,7 @@ from streamkeep_common.errors import UnknownPartitionError
 from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataResponse, TopicInfo
 from streamkeep_proto.v1.errors_pb2 import LeaderHint
+from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 
 NO_ADDRESS = ""
 
@@ -40,6 +41,12 @@ class TopicView:
     topic_id: bytes
     metadata_index: int
     partitions: list[PartitionView] = field(default_factory=list)
+    mirror: MirrorRecord = field(default_factory=MirrorRecord)
+
+    @property
+    def origin_id(self) -> bytes:
+        """The topic's id in the cluster where it was first created. Its mirrors have the same origin id."""
+        return self.mirror.origin_id or self.topic_id
 
     def partition(self, number: int) -> PartitionView:
         """Return a partition. Raises UnknownPartitionError if it does not exist."""
@@ -116,6 +123,8 @@ class ClusterView:
                 return
             known = self.topics[info.name] = TopicView(info.name, info.topic_id, metadata_index)
         known.metadata_index = max(known.metadata_index, metadata_index)
+        if info.mirror.version > known.mirror.version:
+            known.mirror.CopyFrom(info.mirror)
         for partition in info.partitions:
             news = PartitionView(
                 partition.leader, partition.leader_epoch, partition.partition_epoch, NO_ADDRESS

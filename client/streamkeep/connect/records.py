@@ -63,7 +63,8 @@ class TopicSpec:
 
 
 class Partition(NamedTuple):
-    """A partition that a sink reads. A topic that is deleted and created again has another `topic_id`."""
+    """A partition that a sink reads. `topic_id` is the topic's origin id: a mirror has the same one as its
+    source, and a topic that is deleted and created again has another."""
 
     topic: str
     number: int

@@ -13,11 +13,11 @@ from streamkeep_common.seams.real.disk import RealDisk
 @pytest.fixture(params=["sqlite", "rocksdb"])
 def opened(request, tmp_path):
     @contextmanager
-    def open_store(app="a", topic_id=b"1", end=20, now_ms=0):
+    def open_store(app="a", topic_id=b"1", end=20, now_ms=0, cut_version=0):
         options = App(app, store=request.param, state_dir=tmp_path)._options
         with (
             closing(StateDirectory(options, RealDisk(), lambda: now_ms)) as directory,
-            closing(directory.open(TopicPartition(f"{app}.state", 0), topic_id, end)) as backend,
+            closing(directory.open(TopicPartition(f"{app}.state", 0), topic_id, end, cut_version)) as backend,
         ):
             yield backend
 
@@ -36,7 +36,9 @@ def test_a_store_goes_on_from_its_checkpoint(opened):
         )
 
 
-@pytest.mark.parametrize("change", [{"topic_id": b"2"}, {"end": 9}, {"now_ms": TOMBSTONE_RETENTION_MS}])
+@pytest.mark.parametrize(
+    "change", [{"topic_id": b"2"}, {"end": 9}, {"cut_version": 3}, {"now_ms": TOMBSTONE_RETENTION_MS}]
+)
 def test_a_store_that_cannot_catch_up_is_rebuilt(opened, change):
     with opened(**change) as backend:
         assert (backend.offset, list(backend)) == (0, [])

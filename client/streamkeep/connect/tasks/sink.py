@@ -53,7 +53,7 @@ class SinkRun:
             session_timeout_ms=round(definition.session_timeout_s * 1_000),
             max_processing_ms=None,
         )
-        self._input = SinkInput(self._consumer, runtime.client.clock)
+        self._input = SinkInput(self._consumer, runtime.client.clock, runtime.client.metadata.view)
         self._producer = Producer(runtime.client)
         self._dead_letters = DeadLetters(definition, progress.context, self._producer)
         self._writer = SinkWriter(factory, progress, self._dead_letters)

@@ -11,6 +11,7 @@ from operator import attrgetter
 
 import msgspec
 
+from streamkeep.cluster_view import ClusterView
 from streamkeep.connect.connector import Batching
 from streamkeep.connect.errors import Unavailable
 from streamkeep.connect.records import Partition, Range, Record, size_of
@@ -93,8 +94,9 @@ class SinkInput:
     """Buffers the records of a sink's consumer by partition. A newly assigned partition is paused, and stays
     in `newly_assigned` until the task has found the offset at which to resume it."""
 
-    def __init__(self, consumer: Consumer[bytes, bytes], clock: Clock) -> None:
+    def __init__(self, consumer: Consumer[bytes, bytes], clock: Clock, view: ClusterView) -> None:
         self._consumer = consumer
+        self._view = view
         self._clock = clock
         self.buffers: dict[TopicPartition, PartitionBuffer] = {}
         self.newly_assigned: dict[TopicPartition, PartitionBuffer] = {}
@@ -150,7 +152,9 @@ class SinkInput:
         self._consumer.pause(*partitions)
         for each in partitions:
             reader = self._consumer.member.readers[each]
-            self.newly_assigned[each] = PartitionBuffer(Partition(*each, reader.topic_id.hex()), reader)
+            topic = self._view.topics.get(each.topic)  # It is missing or differs only if it was just deleted.
+            origin_id = topic.origin_id if topic and topic.topic_id == reader.topic_id else reader.topic_id
+            self.newly_assigned[each] = PartitionBuffer(Partition(*each, origin_id.hex()), reader)
         if self._polling is not None and not self._polling.expired():
             self._polling.reschedule(0)
 

@@ -30,6 +30,8 @@ class Checkpoint(msgspec.Struct):
     topic_id: bytes
     offset: int = 0
     written_ms: int = 0
+    cut_version: int = 0
+    """The changelog's `last_cut_version`, which changes when mirroring removes records from its end."""
 
 
 class DiskBackend(ABC):

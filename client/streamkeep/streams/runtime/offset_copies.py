@@ -33,29 +33,29 @@ class _Copy(msgspec.Struct):
 
 
 class OffsetCopies:
-    """Reads and writes backup copies of the group's committed offsets. Each copy records its topic's id, so
-    it is ignored if that topic was deleted and recreated."""
+    """Reads and writes backup copies of the group's committed offsets. Each copy records its topic's origin id,
+    so it is valid for a mirror of that topic, but is ignored if the topic was deleted and recreated."""
 
     def __init__(self, client: Client, app: str) -> None:
         self._client = client
         self._log = TopicPartition(offsets_topic(app), 0)
-        self._topic_ids: dict[TopicPartition, bytes] = {}
+        self._origin_ids: dict[TopicPartition, bytes] = {}
 
     async def fill(
         self, committed: Mapping[TopicPartition, CommittedOffset | None]
     ) -> dict[TopicPartition, CommittedOffset]:
         """Return the group's committed offsets, replacing expired ones with the copies that the application
-        keeps in `<app>.offsets`. Call this before writing new copies, because it looks up the topic ids.
+        keeps in `<app>.offsets`. Call this before writing new copies, because it looks up the origin ids.
         """
         for each in committed:
             topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)
-            self._topic_ids[each] = topic.topic_id
+            self._origin_ids[each] = topic.origin_id
         found = {each: at for each, at in committed.items() if at is not None}
         missing = committed.keys() - found.keys()
         return found | await self._read(missing) if missing else found
 
     def as_write(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> Write:
-        copies = (_Copy(self._topic_ids[each], at.offset, at.metadata) for each, at in offsets.items())
+        copies = (_Copy(self._origin_ids[each], at.offset, at.metadata) for each, at in offsets.items())
         values = list(map(msgspec.json.encode, copies))
         return Write(self._log.topic, list(map(_key, offsets)), values, partition=self._log.partition)
 
@@ -75,7 +75,7 @@ class OffsetCopies:
         return {
             each: CommittedOffset(copy.offset, copy.metadata)
             for each, copy in copies.items()
-            if copy.topic_id == self._topic_ids[each]
+            if copy.topic_id == self._origin_ids[each]
         }
 
 

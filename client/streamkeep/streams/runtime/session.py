@@ -128,7 +128,7 @@ class Session:
             for each, end in ends.items():
                 topic = await self.client.metadata.topic(each.topic, timeout_s=self.client.request_timeout_s)
                 backends[each] = opened.enter_context(
-                    closing(self._directory.open(each, topic.topic_id, end))
+                    closing(self._directory.open(each, topic.topic_id, end, topic.mirror.last_cut_version))
                 )
             await restore(self.client, backends, ends, self.environment.metrics)
             if not offsets and any(backend.offset for backend in backends.values()):

@@ -27,10 +27,13 @@ class StateDirectory:
         self._now_ms = now_ms
         self._claim: tuple[Path, DiskLock] | None = None
 
-    def open(self, changelog: TopicPartition, topic_id: bytes, end_offset: int) -> Backend:
+    def open(
+        self, changelog: TopicPartition, topic_id: bytes, end_offset: int, cut_version: int = 0
+    ) -> Backend:
         """Open the local state store of a changelog partition. Files from an earlier run are reused if the
-        changelog can bring them up to date, and are deleted otherwise. Raises StateError for files that are
-        damaged or belong to another application.
+        changelog can bring them up to date, and are deleted otherwise. They are also deleted if the
+        changelog's `cut_version` has changed, because they may then hold updates that a failover or failback
+        has discarded. Raises StateError for files that are damaged or belong to another application.
         """
         if self._options.store == "memory":
             return MemoryBackend()
@@ -38,7 +41,7 @@ class StateDirectory:
         directory = self._claim[0] / changelog.topic / f"{changelog.partition}.{self._options.store}"
         self._disk.make_directories(directory)
         kind = SqliteBackend if self._options.store == "sqlite" else RocksBackend
-        backend = kind(directory, Checkpoint(str(changelog), topic_id), self._now_ms)
+        backend = kind(directory, Checkpoint(str(changelog), topic_id, cut_version=cut_version), self._now_ms)
         found = backend.checkpoint
         if found.changelog != str(changelog):
             backend.close()
@@ -46,11 +49,13 @@ class StateDirectory:
                 f"the store in {directory} is a copy of {found.changelog}, not of {changelog}",
                 advice="Delete that directory, or choose another state_dir.",
             )
-        if found.topic_id == topic_id and self._can_catch_up(found, end_offset):
+        if (found.topic_id, found.cut_version) == (topic_id, cut_version) and self._can_catch_up(
+            found, end_offset
+        ):
             return backend
         backend.close()
         self._disk.remove_tree(directory)
-        return self.open(changelog, topic_id, end_offset)
+        return self.open(changelog, topic_id, end_offset, cut_version)
 
     def close(self) -> None:
         if self._claim is not None:

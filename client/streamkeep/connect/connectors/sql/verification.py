@@ -168,7 +168,7 @@ class SinkTable(ComparedTable):
             for topic in await Admin(self._client).describe_topics(self.topics):
                 for each in topic.partitions:
                     self._ids[TopicPartition(topic.name, each.partition)] = (
-                        topic.topic_id.hex(),
+                        (topic.mirror.origin_id or topic.topic_id).hex(),
                         each.partition,
                     )
             self._initial_ends = await confirmed_ends(self._client, self._ids)
