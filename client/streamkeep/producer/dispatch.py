@@ -1,16 +1,21 @@
 """Chooses the batches for the next request to one broker, and tracks the requests in flight.
 
-Pure. A closed batch is ready at once. An open batch is ready when either
+Pure. A closed batch is ready at once. All open batches become ready together, when either
 
     fewer than `eager_requests` requests are in flight      (no delay while the broker is idle), or
-    it has been open for `linger_ms`                        (a bounded delay while the broker is busy).
+    the oldest has been open for the linger time            (a bounded delay while the broker is busy).
 
 A lone record is therefore sent in the same event loop iteration. Under load, records accumulate while
 responses are pending, as in Nagle's algorithm, and many callers share one request.
+
+The linger time is `linger_ms`, or half of the time for which requests currently queue at the broker if that
+is longer. A broker's cost depends on the number of batches, so fuller batches let an overloaded broker catch
+up, whereas a batch that is sent sooner would only wait there.
 """
 
 from __future__ import annotations
 
+import math
 from typing import NamedTuple
 
 from streamkeep.producer.accumulator import PartitionQueue
@@ -18,6 +23,9 @@ from streamkeep.producer.batch import Batch
 
 MAX_BATCHES = 10_000
 """A broker closes the stream if a request has more batches than this."""
+
+MAX_BUSY_LINGER_S = 1.0
+"""A busy broker extends the linger time to at most this."""
 
 
 class Sent(NamedTuple):
@@ -37,7 +45,10 @@ class Dispatch:
     """
 
     def __init__(self, *, linger_s: float, request_bytes: int, eager_requests: int) -> None:
-        self._linger_s = linger_s
+        self._configured_linger_s = self._linger_s = linger_s
+        self._shortest_round_trip_s = math.inf
+        self._measured_sent_s = -math.inf
+        """When the newest batch that has been answered was sent."""
         self._request_bytes = request_bytes
         self._eager_requests = eager_requests
         self._ready: dict[PartitionQueue, None] = {}
@@ -47,7 +58,7 @@ class Dispatch:
         self._last_request_id = 0
 
     def add_open(self, queue: PartitionQueue) -> None:
-        """Register a queue's newly opened batch, so that it is sent when its linger time ends or the broker
+        """Register a queue's newly opened batch, so that it is sent when the linger time ends or the broker
         is idle.
         """
         assert queue.open is not None
@@ -109,6 +120,18 @@ class Dispatch:
             del self._unanswered[request_id]
         return sent
 
+    def measure(self, sent: Sent, now_s: float) -> None:
+        """Adapt the linger time to the broker's delay, given that the response to `sent` arrived at `now_s`.
+
+        A batch that later batches have overtaken is ignored, because only its own partition was slow.
+        """
+        if sent.sent_s > self._measured_sent_s:
+            self._measured_sent_s = sent.sent_s
+            round_trip_s = now_s - sent.sent_s
+            self._shortest_round_trip_s = min(self._shortest_round_trip_s, round_trip_s)
+            queued_s = round_trip_s - self._shortest_round_trip_s
+            self._linger_s = max(self._configured_linger_s, min(queued_s / 2, MAX_BUSY_LINGER_S))
+
     def take_unanswered(self) -> list[Sent]:
         """Remove and return all batches in flight, after the stream has ended."""
         unanswered = [sent for entries in self._unanswered.values() for sent in entries.values()]
@@ -116,15 +139,18 @@ class Dispatch:
         return unanswered
 
     def _end_lingering(self, now_s: float) -> None:
-        """Mark batches as due once they have lingered long enough, or at once if the broker is idle."""
-        eager = len(self._unanswered) < self._eager_requests
-        ended = []
-        for queue, batch in self._lingering.items():
+        """Mark all open batches as due if the oldest has lingered long enough or the broker is idle."""
+        lingering = self._lingering
+        while lingering:
+            queue, oldest = next(iter(lingering.items()))
+            if queue.open is oldest:
+                is_busy = len(self._unanswered) >= self._eager_requests
+                if is_busy and oldest.opened_s + self._linger_s > now_s:
+                    return
+                break
+            del lingering[queue]
+        for queue, batch in lingering.items():
             if queue.open is batch:
-                if not eager and batch.opened_s + self._linger_s > now_s:
-                    break
                 batch.due = True
                 self._ready[queue] = None
-            ended.append(queue)
-        for queue in ended:
-            del self._lingering[queue]
+        lingering.clear()

@@ -137,12 +137,14 @@ class ProduceLink:
 
     def on_message(self, message: ProduceResponse) -> None:
         self._reconnecting.proven()
+        now_s = self._client.clock.monotonic()
         if message.throttled_ms:
             self._events.counts.throttled_ms += message.throttled_ms
-            self.throttled_at_s = self._client.clock.monotonic()
+            self.throttled_at_s = now_s
         for result in message.results:
             sent = self.dispatch.take_answered(result.request_id, result.topic_id, result.partition)
             if sent is not None:
+                self.dispatch.measure(sent, now_s)
                 self._events.on_result(sent, result)
         if message.results:
             self.wake()

@@ -39,6 +39,9 @@ STUCK_S = 0.5
 this long.
 """
 
+TRICKLE_BYTES = 64 * 1024
+"""A stream with less unacknowledged data than this is carrying small batches, which are worth combining."""
+
 CHUNK_BYTES = 1024 * 1024
 """The size of one read for one subscription."""
 
@@ -187,6 +190,11 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
         """Whether any partition has data that may be sent now."""
         return bool((self._awaited and self._has_room) or (self._others and self._others_may_go))
 
+    @property
+    def is_trickling(self) -> bool:
+        """Whether the follower has yet to acknowledge a small amount of data."""
+        return 0 < self._unacknowledged_bytes < TRICKLE_BYTES
+
     def start(self, subscription_id: int, source: S, *, next_offset: int) -> PushSubscription[S]:
         """Start sending a partition to the follower from `next_offset`, which the caller has validated."""
         subscription = PushSubscription(
@@ -299,13 +307,13 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
 
     def _throttle(self, subscription: PushSubscription[S], size_bytes: int, now_s: float) -> None:
         """Count sent bytes against the rate limits, unless the high watermark waits for this follower."""
-        is_awaited = subscription.source.is_awaited
+        source = subscription.source
         if self._rate_bytes >= 0:
-            gained_bytes = 0 if is_awaited else self._gain(subscription, size_bytes)
+            gained_bytes = 0 if source.is_awaited else self._gain(subscription, size_bytes)
             self._paid_until_s = max(self._paid_until_s, now_s - LATE_S) + gained_bytes / self._rate_bytes
             self._all_throttled = self._paid_until_s > now_s
-        rate = subscription.source.rate_bytes
-        if rate < 0 or is_awaited:
+        rate = source.rate_bytes
+        if rate < 0 or source.is_awaited:
             return
         subscription.throttled_until_s = now_s + size_bytes / rate
         self._throttle_count += 1

@@ -2,7 +2,8 @@
 
 One task handles the follower's requests. A second task, the writer, reads the log and sends, in the order
 that `push_session` decides. An append wakes the writer, so new data leaves in the next event loop iteration.
-A follower that stops reading blocks only its own stream.
+While the follower is still flushing a few small batches, further ones wait briefly for its acknowledgement
+and then share a message, as in Nagle's algorithm. A follower that stops reading blocks only its own stream.
 """
 
 from __future__ import annotations
@@ -54,6 +55,9 @@ WATERMARK_LINGER_S = 0.002
 load.
 """
 
+BATCH_LINGER_S = 0.01
+"""The longest time for which new batches wait for the follower to acknowledge earlier small batches."""
+
 ENDINGS_PER_RESPONSE = 10_000
 """Limits the subscriptions ended in one response, because each may carry an error message."""
 
@@ -98,7 +102,7 @@ class PushStream:
         self._endings: dict[int, FollowEnd] = {}
         self._to_write = AutoResetEvent()
         self._endings_sent = AutoResetEvent()
-        self._watermark_timer: asyncio.TimerHandle | None = None
+        self._linger_timer: asyncio.TimerHandle | None = None
         self._watermarks_are_due = False
         self._reading = True
         self._heard_at = clock.monotonic()
@@ -109,8 +113,7 @@ class PushStream:
         try:
             await run_halves(self._read(), self._write())
         finally:
-            if self._watermark_timer is not None:
-                self._watermark_timer.cancel()
+            self._stop_lingering()
             for subscription in self._session.clear():
                 subscription.source.leadership.remove_follower(subscription.source)
 
@@ -125,7 +128,9 @@ class PushStream:
         subscription = self._session.get(subscription_id)
         if subscription is not None:
             self._session.offer(subscription)
-            if self._session.has_ready:
+            if self._session.is_trickling:
+                self._linger(BATCH_LINGER_S)
+            elif self._session.has_ready:
                 self._to_write.set()
 
     def moved(self, subscription_id: int) -> None:
@@ -133,16 +138,22 @@ class PushStream:
         subscription = self._session.get(subscription_id)
         if subscription is not None:
             self._session.moved(subscription)
-            if self._watermark_timer is None:
-                self._watermark_timer = asyncio.get_running_loop().call_later(
-                    WATERMARK_LINGER_S, self._wake_for_watermarks
-                )
+            self._linger(BATCH_LINGER_S if self._session.is_trickling else WATERMARK_LINGER_S)
 
-    def _wake_for_watermarks(self) -> None:
-        self._watermark_timer = None
-        if self._session.has_watermark_updates:
-            self._watermarks_are_due = True
-            self._to_write.set()
+    def _linger(self, delay_s: float) -> None:
+        """Send the pending batches and high watermarks after `delay_s`, unless a response leaves sooner."""
+        if self._linger_timer is None:
+            self._linger_timer = asyncio.get_running_loop().call_later(delay_s, self._lingered)
+
+    def _lingered(self) -> None:
+        self._linger_timer = None
+        self._watermarks_are_due = True
+        self._to_write.set()
+
+    def _stop_lingering(self) -> None:
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
+            self._linger_timer = None
 
     def end(self, subscription_id: int, end: FollowEnd) -> None:
         """End a subscription and send the follower the reason."""
@@ -345,6 +356,7 @@ class PushStream:
         Consumers that fetch from followers need them.
         """
         self._watermarks_are_due = False
+        self._stop_lingering()
         for subscription in self._session.take_watermark_updates():
             response.add(_header(subscription))
 
