@@ -52,6 +52,8 @@ def request_for(rpc, topic, topic_id):
         "CreateTopics": {"topics": [{"name": topic}]},
         "AddPartitions": {"topics": [{"name": topic}]},
         "AlterTopicSettings": {"topics": [{"name": topic}]},
+        "AlterMirrors": {"changes": [partition]},
+        "MirrorAppend": {"start": [partition | {"subscription": 1}]},
         "MemberSession": {
             "join": {
                 "group": GROUP,

@@ -13,9 +13,8 @@ from typing import NamedTuple
 
 from streamkeep_common.image.access import AccessImage
 from streamkeep_common.image.persistent_map import PersistentMap
+from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.metadata_pb2 import (
-    TOPIC_MIRROR,
-    TOPIC_PROMOTING,
     BrokerRecord,
     MirrorRecord,
     QuorumRecord,
@@ -124,7 +123,7 @@ class TopicImage(NamedTuple):
     @property
     def is_mirror(self) -> bool:
         """Whether the topic is a copy of a topic in another cluster, which includes one being promoted."""
-        return self.mirror is not None and self.mirror.state in {TOPIC_MIRROR, TOPIC_PROMOTING}
+        return self.mirror is not None and self.mirror.state in MIRROR_STATES
 
     @property
     def replication_factor(self) -> int:

@@ -11,10 +11,12 @@ from streamkeep_common.errors import (
     UnknownTopicError,
 )
 from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import find_topic
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_topic
+from streamkeep_coordinator.metadata.mirrors import check_may_change
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
 from streamkeep_coordinator.metadata.topic_settings import CLEANUP_POLICY, check_settings_known, is_flushed
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -72,6 +74,9 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
     wanted |= {TOPIC_SETTINGS[name].name: None for name in sorted(item.unset)}
     if topic.internal and wanted.get(CLEANUP_POLICY, COMPACT) != COMPACT:
         raise InternalTopicError(f"{topic.name} is an internal topic: its cleanup_policy must remain compact")
+    changed = {name for name, value in wanted.items() if topic.settings.get(name) != value}
+    if changed - LOCAL_SETTINGS or item.mirror_version:
+        check_may_change(topic, item.mirror_version)
     settings = {name: value for name, value in {**topic.settings, **wanted}.items() if value is not None}
     check_settings_known(draft.image, {name: value for name, value in wanted.items() if value is not None})
     _check_durability(topic, topic._replace(settings=settings))
@@ -79,7 +84,7 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
         *(
             MetadataRecord(setting=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
             for name, value in wanted.items()
-            if topic.settings.get(name) != value
+            if name in changed
         )
     )
     draft.write(*reelect_topic(draft.image, draft.image.topics[topic.topic_id]))

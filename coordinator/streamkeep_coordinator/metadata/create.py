@@ -28,6 +28,7 @@ from streamkeep_coordinator.metadata.limits import (
     MAX_NEW_PARTITIONS_PER_REQUEST,
     MAX_PARTITIONS_PER_CLUSTER,
 )
+from streamkeep_coordinator.metadata.mirrors import check_may_change, new_mirror
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
 from streamkeep_coordinator.metadata.placement.placement import (
     Placed,
@@ -110,6 +111,8 @@ def create_topic(
     records = [MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=new.name, internal=internal))]
     for name, value in settings.items():
         records.append(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))
+    if new.HasField("mirror"):
+        records.append(new_mirror(draft.image, topic, count, new.mirror))
     draft.write(*records, *_new_partitions(draft.image, topic, count, replicas))
     return success(draft.image.topics[topic_id])
 
@@ -147,6 +150,8 @@ def _add_partitions(draft: Draft, item: PartitionCount) -> TopicOutcome:
             f"{topic.name} is an internal topic: its partition count is fixed at {len(topic.partitions)}"
         )
     missing = item.partitions - len(topic.partitions)
+    if missing or item.mirror_version:
+        check_may_change(topic, item.mirror_version)
     if missing < 0:
         count = len(topic.partitions)
         raise InvalidPartitionCountError(

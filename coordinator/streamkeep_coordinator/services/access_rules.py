@@ -13,6 +13,7 @@ from streamkeep_common.access.rules import (
     Proceed,
     Rule,
     Rules,
+    check_count,
     each_item,
     keep_visible,
     on_cluster,
@@ -34,6 +35,8 @@ from streamkeep_common.errors import to_proto
 from streamkeep_common.seams import UnaryMethod
 from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
 from streamkeep_proto.v1.coordinator_pb2 import (
+    AlterMirrorsRequest,
+    AlterMirrorsResponse,
     BrokerInfo,
     DescribeClusterRequest,
     DescribeClusterResponse,
@@ -147,6 +150,15 @@ def _check_initialize(caller: Caller, _request: object) -> Refusal:
     return None if caller.info.is_coordinator else caller.check(ALTER, CLUSTER)
 
 
+async def _alter_mirrors(caller: Caller, request: AlterMirrorsRequest, proceed: Proceed) -> Any:
+    """Refuse the whole request unless the caller may alter all its topics, because the change is atomic."""
+    check_count(len(request.changes))
+    for change in request.changes:
+        if refusal := caller.check_topic_id(ALTER, change.topic_id):
+            return AlterMirrorsResponse(error=to_proto(refusal))
+    return await proceed(request)
+
+
 def _alter_topics(method: UnaryMethod[Any, Any]) -> Rule:
     checks = {"topics": lambda caller, topic: caller.check_topic(ALTER, topic.name)}
     return Rule(each_item(method, checks, "outcomes", lambda topic: {"name": topic.name}), audited=True)
@@ -192,6 +204,7 @@ COORDINATOR_RULES: Rules = {
     methods.DELETE_TOPICS: Rule(_delete_topics, audited=True),
     methods.ADD_PARTITIONS: _alter_topics(methods.ADD_PARTITIONS),
     methods.ALTER_TOPIC_SETTINGS: _alter_topics(methods.ALTER_TOPIC_SETTINGS),
+    methods.ALTER_MIRRORS: Rule(_alter_mirrors, audited=True),
     methods.FIND_GROUP_HOSTS: Rule(_find_group_hosts),
     methods.FIND_TRANSACTION_HOSTS: Rule(_find_transaction_hosts),
     methods.DESCRIBE_FEATURES: _DESCRIBE_CLUSTER,

@@ -17,6 +17,7 @@ from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.methods import (
     ADD_PARTITIONS,
     ADMIN_SERVICE,
+    ALTER_MIRRORS,
     ALTER_TOPIC_SETTINGS,
     CREATE_TOPICS,
     DELETE_TOPICS,
@@ -35,6 +36,7 @@ from streamkeep_coordinator.controller import Controller
 from streamkeep_coordinator.metadata import Command
 from streamkeep_coordinator.metadata.change import alter_topic_settings, delete_topics
 from streamkeep_coordinator.metadata.create import TopicDefaults, add_partitions, create_topics
+from streamkeep_coordinator.metadata.mirrors import alter_mirrors
 from streamkeep_coordinator.metadata.upgrade import supported_feature_level, upgrade_features
 from streamkeep_coordinator.services.commands import answer
 from streamkeep_coordinator.services.describe import (
@@ -54,6 +56,8 @@ from streamkeep_coordinator.services.settings_and_features import SettingsAndFea
 from streamkeep_proto.v1.coordinator_pb2 import (
     AddPartitionsRequest,
     AddPartitionsResponse,
+    AlterMirrorsRequest,
+    AlterMirrorsResponse,
     AlterTopicSettingsRequest,
     AlterTopicSettingsResponse,
     CreateTopicsRequest,
@@ -116,6 +120,7 @@ class AdminService:
             DELETE_TOPICS: self.delete_topics,
             ADD_PARTITIONS: self.add_partitions,
             ALTER_TOPIC_SETTINGS: self.alter_topic_settings,
+            ALTER_MIRRORS: self.alter_mirrors,
             LIST_TOPICS: self.list_topics,
             DESCRIBE_TOPICS: self.describe_topics,
             DESCRIBE_CLUSTER: self.describe_cluster,
@@ -194,6 +199,17 @@ class AdminService:
             is_done=not request.validate_only,
             is_long=len(request.topics) > 1,  # scanning all partitions takes up to 150 ms per topic
         )
+
+    async def alter_mirrors(self, request: AlterMirrorsRequest, _info: CallInfo) -> AlterMirrorsResponse:
+        check_topics([change.topic_id for change in request.changes])
+        topics = (self._controller.image.topics.get(change.topic_id) for change in request.changes)
+        is_long = sum(len(topic.partitions) for topic in topics if topic) > PARTITIONS_PER_COMMAND
+        try:
+            done = await self._controller.execute(partial(alter_mirrors, request=request), is_long=is_long)
+        except StreamkeepError as error:
+            return AlterMirrorsResponse(error=to_proto(error))
+        done.answer.metadata_index = 0 if request.validate_only else done.index
+        return done.answer
 
     async def upgrade_features(
         self, request: UpgradeFeaturesRequest, _info: CallInfo

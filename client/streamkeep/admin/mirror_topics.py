@@ -1,0 +1,96 @@
+"""The calls to the coordinators with which mirror links and their commands create and change mirror topics.
+
+Each call returns when the change is committed. Brokers learn of it a moment later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from copy import copy
+from typing import Any
+
+from streamkeep.client import Client
+from streamkeep.coordinators import Target
+from streamkeep_common import methods
+from streamkeep_common.errors import UnsupportedFeatureError, raise_if_error
+from streamkeep_common.image import MIRROR_FEATURE_LEVEL
+from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.seams import UnaryMethod
+from streamkeep_proto.v1.coordinator_pb2 import (
+    AddPartitionsRequest,
+    AlterMirrorsRequest,
+    AlterTopicSettings,
+    AlterTopicSettingsRequest,
+    CreateTopicsRequest,
+    DescribeClusterRequest,
+    MirrorChange,
+    NewTopic,
+    PartitionCount,
+    TopicOutcome,
+)
+from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
+
+
+async def alter_mirrors(
+    client: Client, changes: Iterable[MirrorChange], *, validate_only: bool = False
+) -> list[MirrorRecord]:
+    """Change the mirror state of several topics atomically, and return their new records in the same order.
+
+    Raises StaleMirrorVersionError, and changes nothing, if any topic is not at its expected version.
+    """
+    request = AlterMirrorsRequest(
+        changes=changes, validate_only=validate_only, change_id=client.rng.randbytes(ID_BYTES)
+    )
+    return list((await _ask(client, methods.ALTER_MIRRORS, request)).mirrors)
+
+
+async def create_mirror(client: Client, topic: NewTopic) -> TopicOutcome:
+    """Create a topic that is a mirror from the start, as `topic.mirror` describes. Its mirror version is 1.
+
+    Raises TopicExistsError if the name is taken, and UnsupportedFeatureError if the cluster's feature level
+    is too low for mirroring.
+    """
+    # An older coordinator would ignore `topic.mirror` and create a writable topic.
+    cluster = await client.coordinators.ask(
+        Target.ACTIVE, methods.DESCRIBE_CLUSTER, DescribeClusterRequest(), timeout_s=client.request_timeout_s
+    )
+    if cluster.feature_level < MIRROR_FEATURE_LEVEL:
+        raise UnsupportedFeatureError(
+            f"mirroring needs feature level {MIRROR_FEATURE_LEVEL}, and the cluster is at "
+            f"{cluster.feature_level}: raise it with `streamctl cluster upgrade`"
+        )
+    topic = copy(topic)
+    topic.topic_id = topic.topic_id or client.rng.randbytes(ID_BYTES)
+    return await _change_topic(client, methods.CREATE_TOPICS, CreateTopicsRequest(topics=[topic]))
+
+
+async def alter_mirror_settings(
+    client: Client, name: str, version: int, settings: Mapping[str, str], unset: Iterable[str] = ()
+) -> TopicOutcome:
+    """Set and unset settings of a mirror topic. Raises StaleMirrorVersionError unless it is at `version`."""
+    change = AlterTopicSettings(name=name, set=settings, unset=unset, mirror_version=version)
+    return await _change_topic(
+        client, methods.ALTER_TOPIC_SETTINGS, AlterTopicSettingsRequest(topics=[change])
+    )
+
+
+async def add_mirror_partitions(client: Client, name: str, version: int, count: int) -> TopicOutcome:
+    """Grow a mirror topic to `count` partitions. Raises StaleMirrorVersionError unless it is at `version`."""
+    change = PartitionCount(name=name, partitions=count, mirror_version=version)
+    return await _change_topic(client, methods.ADD_PARTITIONS, AddPartitionsRequest(topics=[change]))
+
+
+async def _change_topic(client: Client, method: UnaryMethod[Any, Any], request: Any) -> TopicOutcome:
+    outcome: TopicOutcome = (await _ask(client, method, request)).outcomes[0]
+    raise_if_error(outcome.error)
+    return outcome
+
+
+async def _ask(client: Client, method: UnaryMethod[Any, Any], request: Any) -> Any:
+    return await client.coordinators.ask(
+        Target.ACTIVE,
+        method,
+        request,
+        timeout_s=client.request_timeout_s,
+        check=lambda response: raise_if_error(response.error),
+    )

@@ -1,0 +1,57 @@
+"""The rules for mirror topics that coordinators, brokers and mirror links share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from streamkeep_common.errors import ReadOnlyTopicError, StaleMirrorVersionError, UnknownMirrorVersionError
+from streamkeep_proto.v1.metadata_pb2 import (
+    TOPIC_FROZEN,
+    TOPIC_MIRROR,
+    TOPIC_PROMOTING,
+    MirrorRecord,
+    TopicState,
+)
+
+MIRROR_STATES: Final = frozenset({TOPIC_MIRROR, TOPIC_PROMOTING})
+"""The states in which a topic is written through MirrorAppend rather than by producers."""
+
+LOCAL_SETTINGS: Final = frozenset(
+    {"min_insync_replicas", "min_free_bytes", "catch_up_rate_bytes", "unclean_leader_election"}
+)
+"""The topic settings that depend on a cluster's own brokers and disks. A mirror link does not copy them."""
+
+
+def state_name(state: TopicState.ValueType) -> str:
+    """Return a topic state as users see it: writable, frozen, mirror or promoting."""
+    return TopicState.Name(state).removeprefix("TOPIC_").lower()
+
+
+def read_only_error(topic: str, mirror: MirrorRecord) -> ReadOnlyTopicError:
+    """Return the error for an attempt to change a topic that is frozen, a mirror or being promoted."""
+    peer = f"cluster {mirror.peer_cluster_id}" if mirror.peer_cluster_id else "another cluster"
+    if mirror.state == TOPIC_FROZEN:
+        return ReadOnlyTopicError(
+            f"topic {topic} is frozen, because mirror link {mirror.link} is moving its writers to {peer}",
+            advice="Restart the client with that cluster's bootstrap address once the move has finished.",
+        )
+    if mirror.state == TOPIC_PROMOTING:
+        return ReadOnlyTopicError(
+            f"topic {topic} is a mirror of {peer} that a failover of link {mirror.link} is making writable",
+            advice="Wait for the failover to finish, or run it again if it was interrupted.",
+        )
+    return ReadOnlyTopicError(
+        f"topic {topic} is a read-only mirror that link {mirror.link} copies from {peer}",
+        advice="Use the source cluster, or make this topic writable with a switchover or a failover.",
+    )
+
+
+def check_mirror_version(topic: str, known: int, claimed: int) -> None:
+    """Raise unless a request's mirror version, `claimed`, is the one that this broker knows for the topic.
+
+    An older version raises StaleMirrorVersionError. A newer one raises the retriable
+    UnknownMirrorVersionError, because the broker's metadata may be behind.
+    """
+    if claimed != known:
+        error = StaleMirrorVersionError if claimed < known else UnknownMirrorVersionError
+        raise error(f"topic {topic} is at mirror version {known}, but the request has version {claimed}")

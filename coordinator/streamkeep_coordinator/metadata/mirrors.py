@@ -1,0 +1,239 @@
+"""Commands that change the mirror state of topics, and the check that protects read-only topics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TypeVar
+
+from streamkeep_common.errors import (
+    InternalTopicError,
+    InvalidRequestError,
+    InvalidTopicNameError,
+    StaleMirrorVersionError,
+    UnknownPartitionError,
+    UnknownTopicError,
+)
+from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.mirroring import MIRROR_STATES, read_only_error, state_name
+from streamkeep_common.topics import check_topic_name
+from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.limits import MAX_NEW_PARTITIONS_PER_REQUEST, MAX_TEXT
+from streamkeep_coordinator.metadata.partition_changes import Change, partition_change_records
+from streamkeep_coordinator.metadata.upgrade import check_level
+from streamkeep_proto.v1.coordinator_pb2 import AlterMirrorsRequest, AlterMirrorsResponse, MirrorChange
+from streamkeep_proto.v1.metadata_pb2 import (
+    CUT_DIVERGED,
+    CUT_RESTART,
+    TOPIC_FROZEN,
+    TOPIC_MIRROR,
+    TOPIC_PROMOTING,
+    TOPIC_WRITABLE,
+    CutKind,
+    MetadataRecord,
+    MirrorBranch,
+    MirrorCut,
+    MirrorPromotion,
+    MirrorRecord,
+    TopicState,
+)
+
+MAX_OFFSET = 2**62
+"""The highest offset that a change may name. It leaves a log room to grow."""
+
+MAX_ENTRY_BYTES = 2 << 20
+"""The limit on the mirror records of one request, which must fit into one metadata log entry."""
+
+_NEXT_STATES = {
+    TOPIC_WRITABLE: {TOPIC_WRITABLE, TOPIC_FROZEN},
+    TOPIC_FROZEN: {TOPIC_WRITABLE, TOPIC_FROZEN, TOPIC_MIRROR},
+    TOPIC_MIRROR: {TOPIC_WRITABLE, TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING},
+    TOPIC_PROMOTING: {TOPIC_WRITABLE, TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING},
+}
+
+Position = TypeVar("Position", MirrorCut, MirrorBranch, MirrorPromotion)
+
+
+def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision[AlterMirrorsResponse]:
+    """Change the mirror state of all the request's topics, or raise an error and change none.
+
+    Every partition of these topics gets a new leader epoch. That fences earlier writers, and separates the
+    records written before a cut or a promotion from those written after it.
+    """
+    check_level(image, MIRROR_FEATURE_LEVEL, "mirroring")
+    if len(request.change_id) not in {0, ID_BYTES}:
+        raise InvalidRequestError(f"change_id has {len(request.change_id)} bytes, not {ID_BYTES}")
+    topics = _find_topics(image, request.changes)
+    draft, mirrors = Draft(image), []
+    for topic, change in zip(topics, request.changes, strict=True):
+        if request.change_id and topic.mirror is not None and topic.mirror.change_id == request.change_id:
+            mirrors.append(topic.mirror)  # the request is a retry, and its first attempt was applied
+            continue
+        mirror = _changed(topic, change)
+        mirror.change_id = request.change_id
+        mirrors.append(mirror)
+        new_epochs = [Change(each, each.leader_and_isr, new_leader_epoch=True) for each in topic.partitions]
+        draft.write(MetadataRecord(mirror=mirror), *partition_change_records(topic.topic_id, new_epochs))
+    response = AlterMirrorsResponse(mirrors=mirrors)
+    if response.ByteSize() > MAX_ENTRY_BYTES:
+        raise InvalidRequestError(
+            "the change is too large for one metadata entry: change fewer topics at once"
+        )
+    return draft.decide(response, validate_only=request.validate_only)
+
+
+def new_mirror(
+    image: ClusterImage, topic: TopicImage, partitions: int, change: MirrorChange
+) -> MetadataRecord:
+    """Return the record that makes a new topic with this many partitions a mirror from the start."""
+    check_level(image, MIRROR_FEATURE_LEVEL, "mirroring")
+    if change.state != TOPIC_MIRROR or change.promotions:
+        raise InvalidRequestError(f"new topic {topic.name} can only begin in the state mirror, unpromoted")
+    _check_names(change)
+    empty = MirrorRecord(
+        topic_id=topic.topic_id, state=TOPIC_MIRROR, origin_id=change.origin_id or topic.topic_id
+    )
+    return MetadataRecord(mirror=_next_record(topic.name, empty, change, [1] * partitions))
+
+
+def check_may_change(topic: TopicImage, mirror_version: int) -> None:
+    """Raise unless a caller may add partitions to the topic or change the settings that a link copies.
+
+    A mirror link passes the mirror version that it knows, and gets StaleMirrorVersionError if the topic has
+    another. Any other caller passes 0, and gets ReadOnlyTopicError unless the topic is writable.
+    """
+    if mirror_version:
+        _check_version(topic, mirror_version)
+    elif topic.mirror is not None and topic.mirror.state != TOPIC_WRITABLE:
+        raise read_only_error(topic.name, topic.mirror)
+
+
+def _find_topics(image: ClusterImage, changes: Sequence[MirrorChange]) -> list[TopicImage]:
+    topics: dict[bytes, TopicImage] = {}
+    for change in changes:
+        topic = image.topics.get(change.topic_id)
+        if topic is None:
+            raise UnknownTopicError(f"there is no topic with id {change.topic_id[:ID_BYTES].hex()}")
+        if topic.internal:
+            raise InternalTopicError(f"{topic.name} is an internal topic and cannot be mirrored or frozen")
+        if topic.topic_id in topics:
+            raise InvalidRequestError(f"the request changes topic {topic.name} twice")
+        topics[topic.topic_id] = topic
+    if sum(len(topic.partitions) for topic in topics.values()) > MAX_NEW_PARTITIONS_PER_REQUEST:
+        raise InvalidRequestError(
+            f"one request can change the mirror state of at most {MAX_NEW_PARTITIONS_PER_REQUEST} partitions"
+        )
+    return list(topics.values())
+
+
+def _changed(topic: TopicImage, change: MirrorChange) -> MirrorRecord:
+    """Validate a change against an existing topic, and return the topic's next mirror record."""
+    _check_version(topic, change.expected_version)
+    _check_names(change)
+    before = topic.mirror or MirrorRecord(topic_id=topic.topic_id, origin_id=topic.topic_id)
+    if change.state not in TopicState.values():
+        raise InvalidRequestError(f"unknown topic state {change.state}")
+    if change.state not in _NEXT_STATES[before.state]:
+        raise InvalidRequestError(
+            f"topic {topic.name} cannot go from the state {state_name(before.state)} to "
+            f"{state_name(change.state)}"
+        )
+    if change.origin_id not in {b"", before.origin_id}:
+        raise InvalidRequestError(
+            f"topic {topic.name} has the origin id {before.origin_id.hex()}, so it is unrelated to a topic "
+            f"with the origin id {change.origin_id.hex()}"
+        )
+    is_promotion = before.state in MIRROR_STATES and change.state not in MIRROR_STATES
+    expected = len(topic.partitions) if is_promotion else 0
+    if len(change.promotions) != expected:
+        raise InvalidRequestError(
+            f"this change of topic {topic.name} needs the promotion offsets of {expected} partitions, not "
+            f"{len(change.promotions)}"
+        )
+    return _next_record(topic.name, before, change, [each.leader_epoch + 1 for each in topic.partitions])
+
+
+def _next_record(
+    name: str, before: MirrorRecord, change: MirrorChange, epochs: Sequence[int]
+) -> MirrorRecord:
+    """Apply a change to a topic's mirror record. `epochs` has the next leader epoch of each partition."""
+    link = change.link or before.link
+    if not link and change.state != TOPIC_WRITABLE:
+        raise InvalidRequestError(f"topic {name} needs the name of a mirror link")
+    if change.cuts and change.state not in MIRROR_STATES:
+        raise InvalidRequestError(f"topic {name} can only be cut while it is a mirror")
+    if unknown := {cut.kind for cut in change.cuts} - set(CutKind.values()):
+        raise InvalidRequestError(f"unknown kind of cut {min(unknown)}")
+    cuts = [
+        MirrorCut(
+            partition=each.partition, offset=each.offset, kind=each.kind, leader_epoch=epochs[each.partition]
+        )
+        for each in _checked(name, change.cuts, len(epochs))
+    ]
+    promotions = [
+        MirrorPromotion(partition=each.partition, offset=each.offset, leader_epoch=epochs[each.partition])
+        for each in _checked(name, change.promotions, len(epochs))
+    ]
+    mirrors_again = change.state == TOPIC_MIRROR and before.state != TOPIC_MIRROR
+    branches = [*(() if mirrors_again else before.branches), *_checked(name, change.branches, len(epochs))]
+    record = MirrorRecord(
+        topic_id=before.topic_id,
+        state=change.state,
+        version=before.version + 1,
+        link=link,
+        peer_cluster_id=change.peer_cluster_id or before.peer_cluster_id,
+        peer_topic_id=change.peer_topic_id or before.peer_topic_id,
+        origin_id=before.origin_id,
+        cuts=[*_uncovered(before.cuts, cuts), *cuts],
+        branches={each.partition: each for each in branches}.values(),
+        promotions=promotions or before.promotions,
+        last_cut_version=before.version + 1 if cuts else before.last_cut_version,
+    )
+    record.DiscardUnknownFields()  # a newer client's field in the metadata log would stop every process
+    return record
+
+
+def _uncovered(earlier: Iterable[MirrorCut], new: Iterable[MirrorCut]) -> list[MirrorCut]:
+    """Return the earlier cuts that a replica would still have to apply in addition to the new ones."""
+    by_partition = {cut.partition: cut for cut in new}
+
+    def is_covered(cut: MirrorCut) -> bool:
+        later = by_partition.get(cut.partition)
+        if later is None:
+            return False
+        removes_as_much = cut.kind != CUT_RESTART and later.kind in {cut.kind, CUT_DIVERGED}
+        return later.kind == CUT_RESTART or (removes_as_much and later.offset <= cut.offset)
+
+    return [cut for cut in earlier if not is_covered(cut)]
+
+
+def _checked(name: str, positions: Sequence[Position], partitions: int) -> Sequence[Position]:
+    """Return the cuts, branches or promotions of a change, after checking their partitions and offsets."""
+    for each in positions:
+        if each.partition >= partitions:
+            raise UnknownPartitionError(f"topic {name} has no partition {each.partition}")
+        if not 0 <= each.offset <= MAX_OFFSET:
+            raise InvalidRequestError(f"offset {each.offset} of {name}-{each.partition} is out of range")
+    if len({each.partition for each in positions}) < len(positions):
+        raise InvalidRequestError(f"the change names a partition of topic {name} twice")
+    return positions
+
+
+def _check_version(topic: TopicImage, expected: int) -> None:
+    if topic.mirror_version != expected:
+        raise StaleMirrorVersionError(
+            f"topic {topic.name} is at mirror version {topic.mirror_version}, not {expected}"
+        )
+
+
+def _check_names(change: MirrorChange) -> None:
+    if change.link:
+        try:
+            check_topic_name(change.link)
+        except InvalidTopicNameError as error:
+            raise InvalidRequestError(f"a mirror link is named like a topic: {error.message}") from None
+    if len(change.peer_cluster_id) > MAX_TEXT or not change.peer_cluster_id.isprintable():
+        raise InvalidRequestError(f"peer_cluster_id must have at most {MAX_TEXT} printable characters")
+    for field, value in (("peer_topic_id", change.peer_topic_id), ("origin_id", change.origin_id)):
+        if len(value) not in {0, ID_BYTES}:
+            raise InvalidRequestError(f"{field} has {len(value)} bytes, not {ID_BYTES}")
