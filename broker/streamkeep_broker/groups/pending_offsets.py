@@ -3,15 +3,18 @@
 The offsets are validated like any commit. They are then kept in the group's record for that producer, until a
 transaction marker commits or discards them. The producer's record remains after the marker, for two reasons.
 Its epoch is used to reject offsets that arrive late. Its member id identifies the transaction to abort if
-that member is removed from the group.
+that member is removed from the group. A Kafka producer is never tied to a member, because some clients cannot
+recover from such an abort.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from copy import copy
+from typing import NamedTuple
 
-from streamkeep_broker.groups.group import Group, Member, has_pending, pending_partitions
-from streamkeep_broker.groups.offsets import check_committer, commit, offset_record
+from streamkeep_broker.groups.group import Group, Member, Partition, has_pending, pending_partitions
+from streamkeep_broker.groups.offsets import Commit, check_committer, commit, offset_record
 from streamkeep_broker.groups.records import Change, offset_change, producer_change
 from streamkeep_common.errors import (
     ConcurrentTransactionsError,
@@ -23,8 +26,18 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import ID_BYTES, MAX_TRANSACTION_OFFSETS_BYTES
 from streamkeep_common.topics import check_transactional_id
+from streamkeep_proto.v1.errors_pb2 import UNSTABLE_OFFSETS
 from streamkeep_proto.v1.group_records_pb2 import GroupProducerRecord
+from streamkeep_proto.v1.groups_pb2 import PartitionOffset, TopicOffsets
 from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest, WriteMarkersRequest
+
+
+class KafkaTransaction(NamedTuple):
+    """A Kafka producer's open transaction, with the epoch under which its offsets are stored."""
+
+    transactional_id: str
+    producer_id: int
+    stored_epoch: int
 
 
 def check_request(request: StageOffsetsRequest) -> None:
@@ -32,24 +45,15 @@ def check_request(request: StageOffsetsRequest) -> None:
     check_transactional_id(request.transactional_id)
     if len(request.incarnation_id) != ID_BYTES:
         raise InvalidRequestError(f"an incarnation id must be {ID_BYTES} bytes")
-    if request.ByteSize() > MAX_TRANSACTION_OFFSETS_BYTES:
-        raise InvalidRequestError(
-            f"a transaction's offsets for one group must not exceed {MAX_TRANSACTION_OFFSETS_BYTES} bytes"
-        )
+    _check_size(request.ByteSize())
 
 
 def stage(group: Group, request: StageOffsetsRequest, *, image: ClusterImage, now_ms: int) -> list[Change]:
     """Return the changes that add the offsets to a transaction. Raises if any of them cannot be committed."""
     ticket = request.ticket
-    known = group.producers.get(ticket.producer_id, GroupProducerRecord())
-    if ticket.producer_epoch < known.producer_epoch:
-        raise TransactionAbortedError(f"transaction {ticket.number} ended before its offsets arrived")
+    known = _producer_record(group, ticket.producer_id, ticket.producer_epoch)
     jobs = request.jobs if request.HasField("jobs") else None
     if has_pending(known):
-        if ticket.producer_epoch > known.producer_epoch:
-            raise ConcurrentTransactionsError(
-                f"group {group.name} is waiting for the previous transaction's marker"
-            )
         if (request.topics and request.topics != known.pending) or jobs not in (None, known.pending_jobs):
             raise InvalidTransactionStateError(f"the transaction already has other offsets for {group.name}")
         return []
@@ -70,6 +74,61 @@ def stage(group: Group, request: StageOffsetsRequest, *, image: ClusterImage, no
         updated_ms=now_ms,
     )
     return [producer_change(group.name, ticket.producer_id, record)]
+
+
+def stage_kafka(
+    group: Group, transaction: KafkaTransaction, topics: Sequence[TopicOffsets], trial: Commit, *, now_ms: int
+) -> Commit:
+    """Return the change that adds offsets to a Kafka producer's transaction, and the rejected partitions.
+
+    `trial` is the result of validating `topics` as an ordinary commit. A transaction may send offsets
+    several times, and the latest offset of each partition counts.
+    """
+    known = _producer_record(group, transaction.producer_id, transaction.stored_epoch)
+    pending = _by_partition(known.pending)
+    failures = [
+        each
+        for each in trial.failures
+        if each.error.code != UNSTABLE_OFFSETS or (each.topic_id, each.partition) not in pending
+    ]
+    rejected = {(each.topic_id, each.partition) for each in failures}
+    accepted = {key: item for key, item in _by_partition(topics).items() if key not in rejected}
+    if not accepted:
+        return Commit([], failures)
+    by_topic: dict[bytes, list[PartitionOffset]] = {}
+    for (topic_id, _), item in (pending | accepted).items():
+        by_topic.setdefault(topic_id, []).append(item)
+    record = GroupProducerRecord(
+        transactional_id=transaction.transactional_id,
+        producer_epoch=transaction.stored_epoch,
+        pending=[TopicOffsets(topic_id=each, partitions=items) for each, items in by_topic.items()],
+        updated_ms=now_ms,
+    )
+    _check_size(record.ByteSize())
+    return Commit([producer_change(group.name, transaction.producer_id, record)], failures)
+
+
+def _by_partition(topics: Sequence[TopicOffsets]) -> dict[Partition, PartitionOffset]:
+    return {(topic.topic_id, item.partition): item for topic in topics for item in topic.partitions}
+
+
+def _producer_record(group: Group, producer_id: int, epoch: int) -> GroupProducerRecord:
+    """Return the group's record of a producer. Raises unless this epoch's transaction may add offsets now."""
+    known = group.producers.get(producer_id, GroupProducerRecord())
+    if epoch < known.producer_epoch:
+        raise TransactionAbortedError("the transaction ended before its offsets arrived")
+    if epoch > known.producer_epoch and has_pending(known):
+        raise ConcurrentTransactionsError(
+            f"group {group.name} is waiting for the previous transaction's marker"
+        )
+    return known
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > MAX_TRANSACTION_OFFSETS_BYTES:
+        raise InvalidRequestError(
+            f"a transaction's offsets for one group must not exceed {MAX_TRANSACTION_OFFSETS_BYTES} bytes"
+        )
 
 
 def resolve(group: Group, marker: WriteMarkersRequest, *, now_ms: int) -> list[Change]:

@@ -29,7 +29,13 @@ class AwaitedAppend(PendingAppend):
 
 
 def append_marker(
-    partition: Partition, producer_id: int, producer_epoch: int, *, commit: bool, now_ms: int
+    partition: Partition,
+    producer_id: int,
+    producer_epoch: int,
+    *,
+    commit: bool,
+    now_ms: int,
+    client_epoch: int | None = None,
 ) -> asyncio.Future[int]:
     """Append a commit or abort marker for the producer, which also fences its epochs below `producer_epoch`.
 
@@ -39,6 +45,8 @@ def append_marker(
     If the partition has already seen this producer epoch, the request is a retry. Nothing is appended then,
     because a second marker could end a later transaction. The future gives -1 once the original marker is
     replicated.
+
+    `client_epoch` is given for a Kafka producer whose sequence numbers continue in its next transaction.
     """
     pending, log, leadership = AwaitedAppend(), partition.log, partition.leadership
     if producer_id < 1 or producer_epoch < 1:
@@ -50,6 +58,13 @@ def append_marker(
         # An open transaction from an earlier epoch has lost its marker and is not part of this commit.
         transaction = log.transactions.open.get(producer_id)
         is_hanging = transaction is not None and transaction.producer_epoch < producer_epoch - 1
-        batch = marker_batch(producer_id, producer_epoch, commit=commit and not is_hanging, now_ms=now_ms)
+        sequence = 0 if client_epoch is None else log.producers.next_sequence(producer_id, client_epoch)
+        batch = marker_batch(
+            producer_id,
+            producer_epoch,
+            commit=commit and not is_hanging,
+            now_ms=now_ms,
+            next_sequence=sequence,
+        )
         partition.append(batch, batch.records, leader_epoch=0, pending=pending, is_own=True)
     return pending.stored

@@ -77,6 +77,11 @@ class Hosts:
         self._transactions_topic = topic(self.transactions, barrier_key=b"")
 
         self.group_service = GroupsService(self.groups, access.throttling)
+        self.transaction_requests = TransactionsService(
+            self.transactions,
+            image=lambda: self._peers.image,
+            max_timeout_ms=settings.transaction_max_timeout_ms,
+        )
         self.transaction_service = self._transaction_service()
         self.lag_monitor = LagMonitor(self.groups, self._peers)
         self.restore_point_service = RestorePointsService(
@@ -153,11 +158,8 @@ class Hosts:
         return TransactionHost(environment)
 
     def _transaction_service(self) -> Service:
-        max_timeout_ms = self._settings.transaction_max_timeout_ms
         return transaction_service(
-            TransactionsService(
-                self.transactions, image=lambda: self._peers.image, max_timeout_ms=max_timeout_ms
-            ),
+            self.transaction_requests,
             ParticipantsService(
                 partitions=self._partitions, groups=self.groups, hosts=self.transaction_calls
             ),

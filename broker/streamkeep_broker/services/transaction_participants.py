@@ -88,7 +88,12 @@ class ParticipantsService:
             else:
                 partition = self._partitions.find(*participant)
                 await append_marker(
-                    partition, marker.producer_id, marker.marker_epoch, commit=marker.commit, now_ms=now_ms
+                    partition,
+                    marker.producer_id,
+                    marker.marker_epoch,
+                    commit=marker.commit,
+                    now_ms=now_ms,
+                    client_epoch=marker.client_epoch if marker.HasField("client_epoch") else None,
                 )
         except StreamkeepError as error:
             return error

@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from streamkeep_broker.groups.membership import check_name
 from streamkeep_broker.services.transaction_participants import ParticipantsService
-from streamkeep_broker.transactions import machine
+from streamkeep_broker.transactions import kafka_machine, machine
 from streamkeep_broker.transactions.host import TransactionHost
 from streamkeep_broker.transactions.participants import locate, pack, unpack
 from streamkeep_common import methods
@@ -47,6 +47,7 @@ from streamkeep_proto.v1.transactions_pb2 import (
     ListTransactionsResponse,
     TransactionInfo,
     TransactionOwner,
+    TransactionRecord,
 )
 
 MAX_LISTED = 1_000
@@ -69,17 +70,35 @@ class TransactionsService:
         This waits for the markers of the previous producer's transaction, because the new producer may read
         its output.
         """
-        transactional_id, owner = request.transactional_id, self._owner(request, call)
+        transition = partial(machine.initialize, self._owner(request, call))
+        record = await self._initialize(request.transactional_id, transition, machine.STORED_EPOCH_LIMIT)
+        return InitTransactionsResponse(ticket=record.ticket)
+
+    async def initialize_kafka(
+        self, request: InitTransactionsRequest, sender: machine.ProducerEpoch | None, call: CallInfo
+    ) -> machine.ProducerEpoch:
+        """Initialize a Kafka producer, and return the producer id and epoch for its requests.
+
+        `sender` is the id and epoch that the producer has had so far, or None if it has just started.
+        """
+        transactional_id = request.transactional_id
+        transition = partial(kafka_machine.initialize, transactional_id, self._owner(request, call), sender)
+        record = await self._initialize(transactional_id, transition, machine.KAFKA_EPOCH_LIMIT)
+        return machine.ProducerEpoch(record.ticket.producer_id, record.kafka.client_epoch)
+
+    async def _initialize(
+        self, transactional_id: str, transition: machine.Transition, epoch_limit: int
+    ) -> TransactionRecord:
         shard = self._host.find(transactional_id)
         await shard.wait_for_markers(transactional_id)
-        record, changed = await shard.apply(transactional_id, partial(machine.initialize, owner))
+        record, changed = await shard.apply(transactional_id, transition, epoch_limit=epoch_limit)
         if changed:
             await shard.wait_for_markers(transactional_id)
         if shard.missing_markers(transactional_id):
             raise ConcurrentTransactionsError(
                 f"the last transaction of '{transactional_id}' is still waiting for its markers"
             )
-        return InitTransactionsResponse(ticket=record.ticket)
+        return record
 
     def _owner(self, request: InitTransactionsRequest, call: CallInfo) -> TransactionOwner:
         if len(request.incarnation_id) != ID_BYTES or len(request.client_id) > MAX_GROUP_NAME:
@@ -107,8 +126,11 @@ class TransactionsService:
         if any(locate(self._image(), each) is None for each in unpack(request.participants)):
             raise TransactionHostUnavailableError("this broker has no metadata for a requested partition yet")
         await shard.wait_for_markers(request.transactional_id)
-        await shard.apply(request.transactional_id, partial(machine.add, request))
-        return AddToTransactionResponse()
+        transition = partial(kafka_machine.add if request.is_client_epoch else machine.add, request)
+        record, _ = await shard.apply(
+            request.transactional_id, transition, epoch_limit=machine.STORED_EPOCH_LIMIT
+        )
+        return AddToTransactionResponse(producer_epoch=record.ticket.producer_epoch)
 
     async def end(self, request: EndTransactionRequest, _call: CallInfo) -> EndTransactionResponse:
         """End a transaction. Waits for the markers, so that the application can read what it has
@@ -120,6 +142,15 @@ class TransactionsService:
         return EndTransactionResponse(
             ticket=record.ticket, aborted=None if aborted is None else to_proto(aborted)
         )
+
+    async def end_kafka(self, request: kafka_machine.End) -> machine.ProducerEpoch:
+        """End a Kafka producer's transaction, and return the producer id and epoch for its next one."""
+        shard = self._host.find(request.transactional_id)
+        epoch_limit = machine.KAFKA_EPOCH_LIMIT if request.bumps_epoch else machine.STORED_EPOCH_LIMIT
+        transition = partial(kafka_machine.end, request)
+        record, _ = await shard.apply(request.transactional_id, transition, epoch_limit=epoch_limit)
+        await shard.wait_for_markers(request.transactional_id)
+        return machine.ProducerEpoch(record.ticket.producer_id, record.kafka.client_epoch)
 
     async def abort(self, request: AbortTransactionRequest, _call: CallInfo) -> AbortTransactionResponse:
         if request.reason not in (ABORTED_BY_OPERATOR, ABORTED_BY_GROUP, ABORTED_BY_RETENTION):

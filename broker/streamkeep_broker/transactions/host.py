@@ -99,17 +99,19 @@ class TransactionShard:
     # --- requests ---
 
     async def apply(
-        self, transactional_id: str, transition: machine.Transition
+        self, transactional_id: str, transition: machine.Transition, *, epoch_limit: int | None = None
     ) -> tuple[TransactionRecord, bool]:
         """Apply a state transition to a transactional id.
 
         Waits until the result is replicated, and returns the id's record and whether the transition changed
         it. A transition that would decide a commit first waits while a restore point is being taken.
+
+        Pass `epoch_limit` if the transition limits epochs differently from `machine.epoch_limit_of`.
         """
         while True:
             if self._is_overdue(transactional_id):
                 await self._time_out(transactional_id)
-            context = await self._context(transactional_id)
+            context = await self._context(transactional_id, epoch_limit)
             if not (self._hold.is_active and self._would_commit(transactional_id, transition, context)):
                 break
             await self._hold.wait()
@@ -186,8 +188,9 @@ class TransactionShard:
 
     # --- internals ---
 
-    async def _context(self, transactional_id: str) -> machine.Context:
-        is_needed = machine.needs_producer_id(self.records.get(transactional_id))
+    async def _context(self, transactional_id: str, epoch_limit: int | None = None) -> machine.Context:
+        record = self.records.get(transactional_id)
+        is_needed = machine.needs_producer_id(record, epoch_limit or machine.epoch_limit_of(record))
         producer_id = await self._environment.next_producer_id(transactional_id) if is_needed else 0
         return machine.Context(self._retention_clock.stamp_ms(), producer_id)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from streamkeep_broker.hosting.peers import Peers
 from streamkeep_broker.transactions.participants import Participant, pack
@@ -13,7 +14,7 @@ from streamkeep_common.errors import (
     TransactionHostUnavailableError,
     raise_if_error,
 )
-from streamkeep_common.image import TopicImage
+from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL, TopicImage
 from streamkeep_common.methods import ABORT_TRANSACTION, ADD_TO_TRANSACTION
 from streamkeep_common.topics import TRANSACTIONS_TOPIC, partition_of_transactional_id
 from streamkeep_proto.v1.errors_pb2 import UNKNOWN_TRANSACTIONAL_ID
@@ -25,6 +26,16 @@ from streamkeep_proto.v1.transactions_pb2 import (
 )
 
 _logger = logging.getLogger(__name__)
+
+
+class KafkaWriter(NamedTuple):
+    """The Kafka producer that a request with transactional records or offsets claims to come from."""
+
+    transactional_id: str
+    producer_id: int
+    client_epoch: int
+    adds_implicitly: bool
+    """Whether a write adds its partition or group to the transaction, as in transaction protocol v2."""
 
 
 class HostCalls:
@@ -46,6 +57,30 @@ class HostCalls:
             producer_epoch=producer_epoch,
             participants=pack(partitions),
         )
+        await self._add(request)
+
+    async def register_kafka(self, writer: KafkaWriter, participants: Sequence[Participant]) -> int:
+        """Make sure that these partitions or groups are in a Kafka producer's transaction.
+
+        Returns the epoch under which they must store the transaction's records or offsets.
+        """
+        if self._peers.image.feature_level < KAFKA_TRANSACTIONS_FEATURE_LEVEL:
+            # The error is retriable, because this broker may not have learned of a recent upgrade yet.
+            raise TransactionHostUnavailableError(
+                f"Kafka's transactions need feature level {KAFKA_TRANSACTIONS_FEATURE_LEVEL}"
+            )
+        request = AddToTransactionRequest(
+            transactional_id=writer.transactional_id,
+            producer_id=writer.producer_id,
+            producer_epoch=writer.client_epoch,
+            participants=pack(participants),
+            is_client_epoch=True,
+            verify_only=not writer.adds_implicitly,
+        )
+        return await self._add(request)
+
+    async def _add(self, request: AddToTransactionRequest) -> int:
+        transactional_id = request.transactional_id
         try:
             response = await self._peers.call(self._host_of(transactional_id), ADD_TO_TRANSACTION, request)
             raise_if_error(response.error)
@@ -57,6 +92,7 @@ class HostCalls:
             raise TransactionHostUnavailableError(
                 f"the host of '{transactional_id}' is not available: {error.message}"
             ) from error
+        return response.producer_epoch
 
     async def abort_for_group(self, transactional_id: str, incarnation_id: bytes) -> None:
         """Abort the open transaction of a producer whose consumer was removed from its group, and wait until

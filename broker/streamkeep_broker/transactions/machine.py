@@ -43,10 +43,17 @@ from streamkeep_proto.v1.transactions_pb2 import (
     AbortTransactionRequest,
     AddToTransactionRequest,
     EndTransactionRequest,
+    KafkaProducer,
+    Participants,
     TransactionOwner,
     TransactionRecord,
     TransactionTicket,
 )
+
+STORED_EPOCH_LIMIT = MAX_PRODUCER_EPOCH
+"""A ticket's epoch stays below this, which leaves room for the epoch of its markers."""
+KAFKA_EPOCH_LIMIT = 2**15 - 1
+"""An epoch that is issued to a Kafka client stays below this, because Kafka's epochs have 16 bits."""
 
 _REASONS = {
     ABORTED_BY_PRODUCER: "its producer aborted it",
@@ -66,12 +73,43 @@ class Context(NamedTuple):
     """A new producer id. It is required when `needs_producer_id` is true."""
 
 
+class ProducerEpoch(NamedTuple):
+    """A producer id and epoch, as a Kafka client sends them."""
+
+    producer_id: int
+    epoch: int
+
+
 Transition = Callable[[TransactionRecord | None, Context], TransactionRecord]
 
 
-def needs_producer_id(record: TransactionRecord | None) -> bool:
+def needs_producer_id(record: TransactionRecord | None, epoch_limit: int) -> bool:
     """Return whether a new producer id is needed: the transactional id is new or has run out of epochs."""
-    return record is None or record.ticket.producer_epoch + 1 >= MAX_PRODUCER_EPOCH
+    return record is None or record.ticket.producer_epoch + 1 >= epoch_limit
+
+
+def epoch_limit_of(record: TransactionRecord | None) -> int:
+    """Return the limit on the epochs that the transactional id's present owner can be issued."""
+    return KAFKA_EPOCH_LIMIT if record is not None and record.HasField("kafka") else STORED_EPOCH_LIMIT
+
+
+def client_identity(record: TransactionRecord) -> ProducerEpoch | None:
+    """Return the producer id and epoch in the owner's requests, or None if it is not a Kafka client."""
+    if not record.HasField("kafka"):
+        return None
+    return ProducerEpoch(record.ticket.producer_id, record.kafka.client_epoch)
+
+
+def issue_client_epoch(record: TransactionRecord, *, previous: ProducerEpoch | None) -> TransactionRecord:
+    """Return a copy of the record in which a Kafka client's requests must have the ticket's epoch.
+
+    A request with the `previous` producer id and epoch can still learn the new ones, but cannot write.
+    """
+    issued = copy(record)
+    issued.kafka.CopyFrom(KafkaProducer(client_epoch=record.ticket.producer_epoch))
+    if previous is not None:
+        issued.kafka.previous_producer_id, issued.kafka.previous_epoch = previous
+    return issued
 
 
 def is_preparing(record: TransactionRecord) -> bool:
@@ -86,7 +124,11 @@ def is_expired(record: TransactionRecord, *, now_ms: int, expiration_ms: int) ->
 
 
 def initialize(
-    owner: TransactionOwner, record: TransactionRecord | None, context: Context
+    owner: TransactionOwner,
+    record: TransactionRecord | None,
+    context: Context,
+    *,
+    epoch_limit: int = STORED_EPOCH_LIMIT,
 ) -> TransactionRecord:
     """Give the transactional id to a new producer, aborting the previous producer's open transaction."""
     if record is None:
@@ -94,12 +136,13 @@ def initialize(
     elif record.owner.incarnation_id == owner.incarnation_id:
         return record
     elif record.state == TRANSACTION_ONGOING:
-        aborted = _decide(record, ABORTED_BY_NEW_PRODUCER, context)
+        aborted = decide(record, ABORTED_BY_NEW_PRODUCER, context, epoch_limit=epoch_limit)
         aborted.owner.CopyFrom(owner)
+        aborted.ClearField("kafka")
         return aborted
     else:
         _check_markers_stored(record)
-        ticket = _next_ticket(record, context)
+        ticket = _next_ticket(record, context, epoch_limit)
     return TransactionRecord(owner=owner, ticket=ticket, state=TRANSACTION_EMPTY, updated_ms=context.now_ms)
 
 
@@ -116,8 +159,13 @@ def add(
             f"epoch {request.producer_epoch} of producer {request.producer_id} is not the current "
             f"transaction of '{request.transactional_id}'"
         )
+    return add_participants(request.participants, record, context)
+
+
+def add_participants(added: Participants, record: TransactionRecord, context: Context) -> TransactionRecord:
+    """Add partitions and groups to the transaction, for a request that is known to come from its producer."""
     _check_markers_stored(record)
-    participants = pack([*unpack(record.participants), *unpack(request.participants)])
+    participants = pack([*unpack(record.participants), *unpack(added)])
     partitions = sum(len(topic.partitions) for topic in participants.topics)
     if partitions > MAX_TRANSACTION_PARTITIONS or len(participants.groups) > MAX_TRANSACTION_GROUPS:
         raise InvalidRequestError(
@@ -133,6 +181,7 @@ def add(
         participants=participants,
         started_ms=record.started_ms if record.state == TRANSACTION_ONGOING else context.now_ms,
         updated_ms=context.now_ms,
+        kafka=KafkaProducer(client_epoch=record.kafka.client_epoch) if record.HasField("kafka") else None,
     )
 
 
@@ -150,21 +199,28 @@ def end(
             f"'{request.transactional_id}' is at transaction {record.ticket.number}, "
             f"and the request ends transaction {request.ticket.number}"
         )
-    _check_markers_stored(record)
-    return _decide(record, ABORT_REASON_NONE if request.commit else ABORTED_BY_PRODUCER, context)
+    reason = ABORT_REASON_NONE if request.commit else ABORTED_BY_PRODUCER
+    return decide(record, reason, context, epoch_limit=STORED_EPOCH_LIMIT)
 
 
 def abort(
     request: AbortTransactionRequest, record: TransactionRecord | None, context: Context
 ) -> TransactionRecord:
-    """Abort the open transaction on behalf of someone other than its producer, if the request matches it."""
+    """Abort the open transaction on behalf of someone other than its producer, if the request matches it.
+
+    A Kafka client's epoch is replaced, so that the client cannot go on to commit the rest of its transaction.
+    """
     record = existing(request.transactional_id, record)
     matches = (
         record.state == TRANSACTION_ONGOING
         and request.incarnation_id in (b"", record.owner.incarnation_id)
         and (not request.producer_id or _is_about(request, record.ticket))
     )
-    return _decide(record, request.reason, context) if matches else record
+    if not matches:
+        return record
+    aborted = decide(record, request.reason, context, epoch_limit=epoch_limit_of(record))
+    client = client_identity(record)
+    return aborted if client is None else issue_client_epoch(aborted, previous=client)
 
 
 def complete(record: TransactionRecord) -> TransactionRecord:
@@ -193,29 +249,33 @@ def abort_error(transactional_id: str, record: TransactionRecord) -> Transaction
     )
 
 
-def _decide(record: TransactionRecord, reason: AbortReason.ValueType, context: Context) -> TransactionRecord:
+def decide(
+    record: TransactionRecord, reason: AbortReason.ValueType, context: Context, *, epoch_limit: int
+) -> TransactionRecord:
     """Return the record that ends the transaction: an abort if `reason` is set, and otherwise a commit.
 
     The producer epoch advances even if the transaction looks empty, because its first batch may still be in
     flight.
     """
+    _check_markers_stored(record)
     is_open = record.state == TRANSACTION_ONGOING
     decided = TransactionRecord(
         owner=record.owner,
-        ticket=_next_ticket(record, context),
+        ticket=_next_ticket(record, context, epoch_limit),
         state=TRANSACTION_PREPARE_ABORT if reason else TRANSACTION_PREPARE_COMMIT,
         ended=record.ticket,
         abort_reason=reason,
         participants=record.participants,
         started_ms=record.started_ms if is_open else 0,
         updated_ms=context.now_ms,
+        kafka=record.kafka if record.HasField("kafka") else None,
     )
     return decided if is_open else complete(decided)
 
 
-def _next_ticket(record: TransactionRecord, context: Context) -> TransactionTicket:
+def _next_ticket(record: TransactionRecord, context: Context, epoch_limit: int) -> TransactionTicket:
     last = record.ticket
-    if needs_producer_id(record):
+    if needs_producer_id(record, epoch_limit):
         return TransactionTicket(producer_id=context.unused_producer_id, number=last.number + 1)
     return TransactionTicket(
         producer_id=last.producer_id, producer_epoch=last.producer_epoch + 1, number=last.number + 1

@@ -7,6 +7,7 @@ import logging
 from random import Random
 
 from streamkeep_broker.hosting.peers import Peers
+from streamkeep_broker.transactions.kafka_machine import continuing_client_epoch
 from streamkeep_broker.transactions.participants import Participant, locate, pack, unpack
 from streamkeep_common.errors import StreamkeepError, raise_if_error
 from streamkeep_common.methods import WRITE_MARKERS
@@ -71,6 +72,7 @@ class MarkerSender:
             marker_epoch=record.ended.producer_epoch + 1,
             commit=record.state == TRANSACTION_PREPARE_COMMIT,
             participants=pack(led),
+            client_epoch=continuing_client_epoch(record),
         )
         try:
             response = await self._peers.call(leader, WRITE_MARKERS, request)

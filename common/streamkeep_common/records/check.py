@@ -42,6 +42,8 @@ class ConvertedRecords(NamedTuple):
     min_timestamp_ms: int
     first_null_key: int | None
     """The index of the first record without a key."""
+    client_epoch: int | None = None
+    """The epoch with which a transactional batch was sent. The batch may be stored under a later one."""
 
 
 def check_produced_batch(batch: RecordBatch, payload: bytes, *, settings: TopicSettings, now_ms: int) -> None:

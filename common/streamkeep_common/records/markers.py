@@ -20,10 +20,13 @@ AbortedRanges = Sequence[tuple[int, int, int]]
 """Producer id, first offset and marker offset of aborted transactions, in the order of their markers."""
 
 
-def marker_batch(producer_id: int, producer_epoch: int, *, commit: bool, now_ms: int) -> RecordBatch:
+def marker_batch(
+    producer_id: int, producer_epoch: int, *, commit: bool, now_ms: int, next_sequence: int = 0
+) -> RecordBatch:
     """Return the control batch that commits or aborts the producer's transaction.
 
-    It has no maximum timestamp, so it affects neither retention nor lookups by time.
+    It has no maximum timestamp, so it affects neither retention nor lookups by time. `next_sequence` is
+    the sequence number that the producer's next batch must have.
     """
     batch = RecordBatch(
         attributes=CONTROL | TRANSACTIONAL | (0 if commit else ABORT),
@@ -31,6 +34,7 @@ def marker_batch(producer_id: int, producer_epoch: int, *, commit: bool, now_ms:
         max_timestamp_ms=NO_TIMESTAMP,
         producer_id=producer_id,
         producer_epoch=producer_epoch,
+        base_sequence=next_sequence,
         records=Records(marker=MARKER_COMMIT if commit else MARKER_ABORT).SerializeToString(),
     )
     batch.records_crc32c = records_crc(produced_values(batch), batch.records)

@@ -27,17 +27,17 @@ from streamkeep_proto.v1 import groups_pb2 as streamkeep__proto_dot_v1_dot_group
 from streamkeep_proto.v1 import queues_pb2 as streamkeep__proto_dot_v1_dot_queues__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&streamkeep_proto/v1/transactions.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a streamkeep_proto/v1/groups.proto\x1a streamkeep_proto/v1/queues.proto\"P\n\x11TransactionTicket\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x0e\n\x06number\x18\x03 \x01(\x04\"{\n\x10TransactionOwner\x12\x16\n\x0eincarnation_id\x18\x01 \x01(\x0c\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x03 \x01(\t\x12\x10\n\x08since_ms\x18\x04 \x01(\x03\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x05\"N\n\x0cParticipants\x12.\n\x06topics\x18\x01 \x03(\x0b\x32\x1e.streamkeep.v1.TopicPartitions\x12\x0e\n\x06groups\x18\x02 \x03(\t\"\xe3\x02\n\x11TransactionRecord\x12.\n\x05owner\x18\x01 \x01(\x0b\x32\x1f.streamkeep.v1.TransactionOwner\x12\x30\n\x06ticket\x18\x02 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12.\n\x05state\x18\x03 \x01(\x0e\x32\x1f.streamkeep.v1.TransactionState\x12/\n\x05\x65nded\x18\x04 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12\x30\n\x0c\x61\x62ort_reason\x18\x05 \x01(\x0e\x32\x1a.streamkeep.v1.AbortReason\x12\x31\n\x0cparticipants\x18\x06 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\x12\x12\n\nstarted_ms\x18\x07 \x01(\x03\x12\x12\n\nupdated_ms\x18\x08 \x01(\x03\"r\n\x17InitTransactionsRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x12\n\ntimeout_ms\x18\x03 \x01(\x05\x12\x11\n\tclient_id\x18\x04 \x01(\t\"q\n\x18InitTransactionsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x30\n\x06ticket\x18\x02 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\"\x89\x02\n\x13StageOffsetsRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x30\n\x06ticket\x18\x03 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12\r\n\x05group\x18\x04 \x01(\t\x12\x11\n\tmember_id\x18\x05 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x06 \x01(\x05\x12+\n\x06topics\x18\x07 \x03(\x0b\x32\x1b.streamkeep.v1.TopicOffsets\x12)\n\x04jobs\x18\x08 \x01(\x0b\x32\x1b.streamkeep.v1.OffsetRanges\";\n\x14StageOffsetsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\"\x8b\x01\n\x15\x45ndTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x30\n\x06ticket\x18\x03 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12\x0e\n\x06\x63ommit\x18\x04 \x01(\x08\"\x96\x01\n\x16\x45ndTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12%\n\x07\x61\x62orted\x18\x02 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x30\n\x06ticket\x18\x03 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\"\x93\x01\n\x17\x41\x64\x64ToTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x31\n\x0cparticipants\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\"?\n\x18\x41\x64\x64ToTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\"\x83\x01\n\x13WriteMarkersRequest\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x14\n\x0cmarker_epoch\x18\x02 \x01(\x05\x12\x0e\n\x06\x63ommit\x18\x03 \x01(\x08\x12\x31\n\x0cparticipants\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\"h\n\x14WriteMarkersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12+\n\x06stored\x18\x02 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\"\xa4\x01\n\x17\x41\x62ortTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x13\n\x0bproducer_id\x18\x03 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x04 \x01(\x05\x12*\n\x06reason\x18\x05 \x01(\x0e\x32\x1a.streamkeep.v1.AbortReason\"P\n\x18\x41\x62ortTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x61\x62orted\x18\x02 \x01(\x08\"(\n\x17ListTransactionsRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\"\xa9\x01\n\x18ListTransactionsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x34\n\x0ctransactions\x18\x02 \x03(\x0b\x32\x1e.streamkeep.v1.TransactionInfo\x12\x0c\n\x04more\x18\x03 \x01(\x08\x12\x12\n\npartitions\x18\x04 \x03(\r\x12\x10\n\x08\x66iltered\x18\x05 \x01(\x08\"]\n\x0fTransactionInfo\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x30\n\x06record\x18\x02 \x01(\x0b\x32 .streamkeep.v1.TransactionRecord\"6\n\x1a\x44\x65scribeTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\"w\n\x1b\x44\x65scribeTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x33\n\x0btransaction\x18\x02 \x01(\x0b\x32\x1e.streamkeep.v1.TransactionInfo*\xe1\x01\n\x10TransactionState\x12\x1d\n\x19TRANSACTION_STATE_UNKNOWN\x10\x00\x12\x15\n\x11TRANSACTION_EMPTY\x10\x01\x12\x17\n\x13TRANSACTION_ONGOING\x10\x02\x12\x1e\n\x1aTRANSACTION_PREPARE_COMMIT\x10\x03\x12\x1d\n\x19TRANSACTION_PREPARE_ABORT\x10\x04\x12\x1f\n\x1bTRANSACTION_COMPLETE_COMMIT\x10\x05\x12\x1e\n\x1aTRANSACTION_COMPLETE_ABORT\x10\x06*\xbb\x01\n\x0b\x41\x62ortReason\x12\x15\n\x11\x41\x42ORT_REASON_NONE\x10\x00\x12\x17\n\x13\x41\x42ORTED_BY_PRODUCER\x10\x01\x12\x16\n\x12\x41\x42ORTED_BY_TIMEOUT\x10\x02\x12\x1b\n\x17\x41\x42ORTED_BY_NEW_PRODUCER\x10\x03\x12\x17\n\x13\x41\x42ORTED_BY_OPERATOR\x10\x04\x12\x14\n\x10\x41\x42ORTED_BY_GROUP\x10\x05\x12\x18\n\x14\x41\x42ORTED_BY_RETENTION\x10\x06\x32\xa7\x06\n\x12TransactionService\x12\x63\n\x10InitTransactions\x12&.streamkeep.v1.InitTransactionsRequest\x1a\'.streamkeep.v1.InitTransactionsResponse\x12W\n\x0cStageOffsets\x12\".streamkeep.v1.StageOffsetsRequest\x1a#.streamkeep.v1.StageOffsetsResponse\x12]\n\x0e\x45ndTransaction\x12$.streamkeep.v1.EndTransactionRequest\x1a%.streamkeep.v1.EndTransactionResponse\x12\x63\n\x10\x41\x64\x64ToTransaction\x12&.streamkeep.v1.AddToTransactionRequest\x1a\'.streamkeep.v1.AddToTransactionResponse\x12W\n\x0cWriteMarkers\x12\".streamkeep.v1.WriteMarkersRequest\x1a#.streamkeep.v1.WriteMarkersResponse\x12\x63\n\x10\x41\x62ortTransaction\x12&.streamkeep.v1.AbortTransactionRequest\x1a\'.streamkeep.v1.AbortTransactionResponse\x12\x63\n\x10ListTransactions\x12&.streamkeep.v1.ListTransactionsRequest\x1a\'.streamkeep.v1.ListTransactionsResponse\x12l\n\x13\x44\x65scribeTransaction\x12).streamkeep.v1.DescribeTransactionRequest\x1a*.streamkeep.v1.DescribeTransactionResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&streamkeep_proto/v1/transactions.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a streamkeep_proto/v1/groups.proto\x1a streamkeep_proto/v1/queues.proto\"P\n\x11TransactionTicket\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x0e\n\x06number\x18\x03 \x01(\x04\"{\n\x10TransactionOwner\x12\x16\n\x0eincarnation_id\x18\x01 \x01(\x0c\x12\x11\n\tclient_id\x18\x02 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x03 \x01(\t\x12\x10\n\x08since_ms\x18\x04 \x01(\x03\x12\x12\n\ntimeout_ms\x18\x05 \x01(\x05\"N\n\x0cParticipants\x12.\n\x06topics\x18\x01 \x03(\x0b\x32\x1e.streamkeep.v1.TopicPartitions\x12\x0e\n\x06groups\x18\x02 \x03(\t\"\x90\x03\n\x11TransactionRecord\x12.\n\x05owner\x18\x01 \x01(\x0b\x32\x1f.streamkeep.v1.TransactionOwner\x12\x30\n\x06ticket\x18\x02 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12.\n\x05state\x18\x03 \x01(\x0e\x32\x1f.streamkeep.v1.TransactionState\x12/\n\x05\x65nded\x18\x04 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12\x30\n\x0c\x61\x62ort_reason\x18\x05 \x01(\x0e\x32\x1a.streamkeep.v1.AbortReason\x12\x31\n\x0cparticipants\x18\x06 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\x12\x12\n\nstarted_ms\x18\x07 \x01(\x03\x12\x12\n\nupdated_ms\x18\x08 \x01(\x03\x12+\n\x05kafka\x18\t \x01(\x0b\x32\x1c.streamkeep.v1.KafkaProducer\"[\n\rKafkaProducer\x12\x14\n\x0c\x63lient_epoch\x18\x01 \x01(\x05\x12\x1c\n\x14previous_producer_id\x18\x02 \x01(\x03\x12\x16\n\x0eprevious_epoch\x18\x03 \x01(\x05\"r\n\x17InitTransactionsRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x12\n\ntimeout_ms\x18\x03 \x01(\x05\x12\x11\n\tclient_id\x18\x04 \x01(\t\"q\n\x18InitTransactionsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x30\n\x06ticket\x18\x02 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\"\x89\x02\n\x13StageOffsetsRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x30\n\x06ticket\x18\x03 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12\r\n\x05group\x18\x04 \x01(\t\x12\x11\n\tmember_id\x18\x05 \x01(\t\x12\x14\n\x0cmember_epoch\x18\x06 \x01(\x05\x12+\n\x06topics\x18\x07 \x03(\x0b\x32\x1b.streamkeep.v1.TopicOffsets\x12)\n\x04jobs\x18\x08 \x01(\x0b\x32\x1b.streamkeep.v1.OffsetRanges\";\n\x14StageOffsetsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\"\x8b\x01\n\x15\x45ndTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x30\n\x06ticket\x18\x03 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\x12\x0e\n\x06\x63ommit\x18\x04 \x01(\x08\"\x96\x01\n\x16\x45ndTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12%\n\x07\x61\x62orted\x18\x02 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x30\n\x06ticket\x18\x03 \x01(\x0b\x32 .streamkeep.v1.TransactionTicket\"\xc1\x01\n\x17\x41\x64\x64ToTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x03 \x01(\x05\x12\x31\n\x0cparticipants\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\x12\x17\n\x0fis_client_epoch\x18\x05 \x01(\x08\x12\x13\n\x0bverify_only\x18\x06 \x01(\x08\"W\n\x18\x41\x64\x64ToTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\"\xaf\x01\n\x13WriteMarkersRequest\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x14\n\x0cmarker_epoch\x18\x02 \x01(\x05\x12\x0e\n\x06\x63ommit\x18\x03 \x01(\x08\x12\x31\n\x0cparticipants\x18\x04 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\x12\x19\n\x0c\x63lient_epoch\x18\x05 \x01(\x05H\x00\x88\x01\x01\x42\x0f\n\r_client_epoch\"h\n\x14WriteMarkersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12+\n\x06stored\x18\x02 \x01(\x0b\x32\x1b.streamkeep.v1.Participants\"\xa4\x01\n\x17\x41\x62ortTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x16\n\x0eincarnation_id\x18\x02 \x01(\x0c\x12\x13\n\x0bproducer_id\x18\x03 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x04 \x01(\x05\x12*\n\x06reason\x18\x05 \x01(\x0e\x32\x1a.streamkeep.v1.AbortReason\"P\n\x18\x41\x62ortTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x61\x62orted\x18\x02 \x01(\x08\"(\n\x17ListTransactionsRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\"\xa9\x01\n\x18ListTransactionsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x34\n\x0ctransactions\x18\x02 \x03(\x0b\x32\x1e.streamkeep.v1.TransactionInfo\x12\x0c\n\x04more\x18\x03 \x01(\x08\x12\x12\n\npartitions\x18\x04 \x03(\r\x12\x10\n\x08\x66iltered\x18\x05 \x01(\x08\"]\n\x0fTransactionInfo\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x30\n\x06record\x18\x02 \x01(\x0b\x32 .streamkeep.v1.TransactionRecord\"6\n\x1a\x44\x65scribeTransactionRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\"w\n\x1b\x44\x65scribeTransactionResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x33\n\x0btransaction\x18\x02 \x01(\x0b\x32\x1e.streamkeep.v1.TransactionInfo*\xe1\x01\n\x10TransactionState\x12\x1d\n\x19TRANSACTION_STATE_UNKNOWN\x10\x00\x12\x15\n\x11TRANSACTION_EMPTY\x10\x01\x12\x17\n\x13TRANSACTION_ONGOING\x10\x02\x12\x1e\n\x1aTRANSACTION_PREPARE_COMMIT\x10\x03\x12\x1d\n\x19TRANSACTION_PREPARE_ABORT\x10\x04\x12\x1f\n\x1bTRANSACTION_COMPLETE_COMMIT\x10\x05\x12\x1e\n\x1aTRANSACTION_COMPLETE_ABORT\x10\x06*\xbb\x01\n\x0b\x41\x62ortReason\x12\x15\n\x11\x41\x42ORT_REASON_NONE\x10\x00\x12\x17\n\x13\x41\x42ORTED_BY_PRODUCER\x10\x01\x12\x16\n\x12\x41\x42ORTED_BY_TIMEOUT\x10\x02\x12\x1b\n\x17\x41\x42ORTED_BY_NEW_PRODUCER\x10\x03\x12\x17\n\x13\x41\x42ORTED_BY_OPERATOR\x10\x04\x12\x14\n\x10\x41\x42ORTED_BY_GROUP\x10\x05\x12\x18\n\x14\x41\x42ORTED_BY_RETENTION\x10\x06\x32\xa7\x06\n\x12TransactionService\x12\x63\n\x10InitTransactions\x12&.streamkeep.v1.InitTransactionsRequest\x1a\'.streamkeep.v1.InitTransactionsResponse\x12W\n\x0cStageOffsets\x12\".streamkeep.v1.StageOffsetsRequest\x1a#.streamkeep.v1.StageOffsetsResponse\x12]\n\x0e\x45ndTransaction\x12$.streamkeep.v1.EndTransactionRequest\x1a%.streamkeep.v1.EndTransactionResponse\x12\x63\n\x10\x41\x64\x64ToTransaction\x12&.streamkeep.v1.AddToTransactionRequest\x1a\'.streamkeep.v1.AddToTransactionResponse\x12W\n\x0cWriteMarkers\x12\".streamkeep.v1.WriteMarkersRequest\x1a#.streamkeep.v1.WriteMarkersResponse\x12\x63\n\x10\x41\x62ortTransaction\x12&.streamkeep.v1.AbortTransactionRequest\x1a\'.streamkeep.v1.AbortTransactionResponse\x12\x63\n\x10ListTransactions\x12&.streamkeep.v1.ListTransactionsRequest\x1a\'.streamkeep.v1.ListTransactionsResponse\x12l\n\x13\x44\x65scribeTransaction\x12).streamkeep.v1.DescribeTransactionRequest\x1a*.streamkeep.v1.DescribeTransactionResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamkeep_proto.v1.transactions_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_TRANSACTIONSTATE']._serialized_start=2850
-  _globals['_TRANSACTIONSTATE']._serialized_end=3075
-  _globals['_ABORTREASON']._serialized_start=3078
-  _globals['_ABORTREASON']._serialized_end=3265
+  _globals['_TRANSACTIONSTATE']._serialized_start=3102
+  _globals['_TRANSACTIONSTATE']._serialized_end=3327
+  _globals['_ABORTREASON']._serialized_start=3330
+  _globals['_ABORTREASON']._serialized_end=3517
   _globals['_TRANSACTIONTICKET']._serialized_start=159
   _globals['_TRANSACTIONTICKET']._serialized_end=239
   _globals['_TRANSACTIONOWNER']._serialized_start=241
@@ -45,41 +45,43 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PARTICIPANTS']._serialized_start=366
   _globals['_PARTICIPANTS']._serialized_end=444
   _globals['_TRANSACTIONRECORD']._serialized_start=447
-  _globals['_TRANSACTIONRECORD']._serialized_end=802
-  _globals['_INITTRANSACTIONSREQUEST']._serialized_start=804
-  _globals['_INITTRANSACTIONSREQUEST']._serialized_end=918
-  _globals['_INITTRANSACTIONSRESPONSE']._serialized_start=920
-  _globals['_INITTRANSACTIONSRESPONSE']._serialized_end=1033
-  _globals['_STAGEOFFSETSREQUEST']._serialized_start=1036
-  _globals['_STAGEOFFSETSREQUEST']._serialized_end=1301
-  _globals['_STAGEOFFSETSRESPONSE']._serialized_start=1303
-  _globals['_STAGEOFFSETSRESPONSE']._serialized_end=1362
-  _globals['_ENDTRANSACTIONREQUEST']._serialized_start=1365
-  _globals['_ENDTRANSACTIONREQUEST']._serialized_end=1504
-  _globals['_ENDTRANSACTIONRESPONSE']._serialized_start=1507
-  _globals['_ENDTRANSACTIONRESPONSE']._serialized_end=1657
-  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_start=1660
-  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_end=1807
-  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_start=1809
-  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_end=1872
-  _globals['_WRITEMARKERSREQUEST']._serialized_start=1875
-  _globals['_WRITEMARKERSREQUEST']._serialized_end=2006
-  _globals['_WRITEMARKERSRESPONSE']._serialized_start=2008
-  _globals['_WRITEMARKERSRESPONSE']._serialized_end=2112
-  _globals['_ABORTTRANSACTIONREQUEST']._serialized_start=2115
-  _globals['_ABORTTRANSACTIONREQUEST']._serialized_end=2279
-  _globals['_ABORTTRANSACTIONRESPONSE']._serialized_start=2281
-  _globals['_ABORTTRANSACTIONRESPONSE']._serialized_end=2361
-  _globals['_LISTTRANSACTIONSREQUEST']._serialized_start=2363
-  _globals['_LISTTRANSACTIONSREQUEST']._serialized_end=2403
-  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_start=2406
-  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_end=2575
-  _globals['_TRANSACTIONINFO']._serialized_start=2577
-  _globals['_TRANSACTIONINFO']._serialized_end=2670
-  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_start=2672
-  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_end=2726
-  _globals['_DESCRIBETRANSACTIONRESPONSE']._serialized_start=2728
-  _globals['_DESCRIBETRANSACTIONRESPONSE']._serialized_end=2847
-  _globals['_TRANSACTIONSERVICE']._serialized_start=3268
-  _globals['_TRANSACTIONSERVICE']._serialized_end=4075
+  _globals['_TRANSACTIONRECORD']._serialized_end=847
+  _globals['_KAFKAPRODUCER']._serialized_start=849
+  _globals['_KAFKAPRODUCER']._serialized_end=940
+  _globals['_INITTRANSACTIONSREQUEST']._serialized_start=942
+  _globals['_INITTRANSACTIONSREQUEST']._serialized_end=1056
+  _globals['_INITTRANSACTIONSRESPONSE']._serialized_start=1058
+  _globals['_INITTRANSACTIONSRESPONSE']._serialized_end=1171
+  _globals['_STAGEOFFSETSREQUEST']._serialized_start=1174
+  _globals['_STAGEOFFSETSREQUEST']._serialized_end=1439
+  _globals['_STAGEOFFSETSRESPONSE']._serialized_start=1441
+  _globals['_STAGEOFFSETSRESPONSE']._serialized_end=1500
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_start=1503
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_end=1642
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_start=1645
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_end=1795
+  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_start=1798
+  _globals['_ADDTOTRANSACTIONREQUEST']._serialized_end=1991
+  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_start=1993
+  _globals['_ADDTOTRANSACTIONRESPONSE']._serialized_end=2080
+  _globals['_WRITEMARKERSREQUEST']._serialized_start=2083
+  _globals['_WRITEMARKERSREQUEST']._serialized_end=2258
+  _globals['_WRITEMARKERSRESPONSE']._serialized_start=2260
+  _globals['_WRITEMARKERSRESPONSE']._serialized_end=2364
+  _globals['_ABORTTRANSACTIONREQUEST']._serialized_start=2367
+  _globals['_ABORTTRANSACTIONREQUEST']._serialized_end=2531
+  _globals['_ABORTTRANSACTIONRESPONSE']._serialized_start=2533
+  _globals['_ABORTTRANSACTIONRESPONSE']._serialized_end=2613
+  _globals['_LISTTRANSACTIONSREQUEST']._serialized_start=2615
+  _globals['_LISTTRANSACTIONSREQUEST']._serialized_end=2655
+  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_start=2658
+  _globals['_LISTTRANSACTIONSRESPONSE']._serialized_end=2827
+  _globals['_TRANSACTIONINFO']._serialized_start=2829
+  _globals['_TRANSACTIONINFO']._serialized_end=2922
+  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_start=2924
+  _globals['_DESCRIBETRANSACTIONREQUEST']._serialized_end=2978
+  _globals['_DESCRIBETRANSACTIONRESPONSE']._serialized_start=2980
+  _globals['_DESCRIBETRANSACTIONRESPONSE']._serialized_end=3099
+  _globals['_TRANSACTIONSERVICE']._serialized_start=3520
+  _globals['_TRANSACTIONSERVICE']._serialized_end=4327
 # @@protoc_insertion_point(module_scope)

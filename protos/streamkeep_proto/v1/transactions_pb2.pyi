@@ -237,6 +237,7 @@ class TransactionRecord(_message.Message):
     PARTICIPANTS_FIELD_NUMBER: _builtins.int
     STARTED_MS_FIELD_NUMBER: _builtins.int
     UPDATED_MS_FIELD_NUMBER: _builtins.int
+    KAFKA_FIELD_NUMBER: _builtins.int
     state: Global___TransactionState.ValueType
     """The state of the latest transaction."""
     abort_reason: Global___AbortReason.ValueType
@@ -261,6 +262,10 @@ class TransactionRecord(_message.Message):
     def participants(self) -> Global___Participants:
         """The participants that need a marker; absent once all markers are stored."""
 
+    @_builtins.property
+    def kafka(self) -> Global___KafkaProducer:
+        """Present if the owner is a Kafka client. Needs feature level 9."""
+
     def __init__(
         self,
         *,
@@ -272,14 +277,47 @@ class TransactionRecord(_message.Message):
         participants: Global___Participants | None = ...,
         started_ms: _builtins.int = ...,
         updated_ms: _builtins.int = ...,
+        kafka: Global___KafkaProducer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["ended", b"ended", "owner", b"owner", "participants", b"participants", "ticket", b"ticket"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["ended", b"ended", "kafka", b"kafka", "owner", b"owner", "participants", b"participants", "ticket", b"ticket"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["abort_reason", b"abort_reason", "ended", b"ended", "owner", b"owner", "participants", b"participants", "started_ms", b"started_ms", "state", b"state", "ticket", b"ticket", "updated_ms", b"updated_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["abort_reason", b"abort_reason", "ended", b"ended", "kafka", b"kafka", "owner", b"owner", "participants", b"participants", "started_ms", b"started_ms", "state", b"state", "ticket", b"ticket", "updated_ms", b"updated_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TransactionRecord: _TypeAlias = TransactionRecord  # noqa: Y015
+
+@_typing.final
+class KafkaProducer(_message.Message):
+    """What a Kafka client that owns a transactional id knows of its ticket. In Kafka's transaction protocol v1, a
+    producer keeps one epoch for many transactions, while the ticket's epoch advances with each.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLIENT_EPOCH_FIELD_NUMBER: _builtins.int
+    PREVIOUS_PRODUCER_ID_FIELD_NUMBER: _builtins.int
+    PREVIOUS_EPOCH_FIELD_NUMBER: _builtins.int
+    client_epoch: _builtins.int
+    """The epoch in the client's requests: the ticket's epoch when the client was last issued one. At most 32766."""
+    previous_producer_id: _builtins.int
+    """The producer id that the client had before that; 0 = none, or a transaction has been opened since."""
+    previous_epoch: _builtins.int
+    """The client epoch that belongs to `previous_producer_id`."""
+    def __init__(
+        self,
+        *,
+        client_epoch: _builtins.int = ...,
+        previous_producer_id: _builtins.int = ...,
+        previous_epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_epoch", b"client_epoch", "previous_epoch", b"previous_epoch", "previous_producer_id", b"previous_producer_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___KafkaProducer: _TypeAlias = KafkaProducer  # noqa: Y015
 
 @_typing.final
 class InitTransactionsRequest(_message.Message):
@@ -513,12 +551,18 @@ class AddToTransactionRequest(_message.Message):
     PRODUCER_ID_FIELD_NUMBER: _builtins.int
     PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
     PARTICIPANTS_FIELD_NUMBER: _builtins.int
+    IS_CLIENT_EPOCH_FIELD_NUMBER: _builtins.int
+    VERIFY_ONLY_FIELD_NUMBER: _builtins.int
     transactional_id: _builtins.str
     """As sent by the producer."""
     producer_id: _builtins.int
     """As sent by the producer."""
     producer_epoch: _builtins.int
     """As sent by the producer."""
+    is_client_epoch: _builtins.bool
+    """The producer is a Kafka client, and `producer_epoch` is its client epoch (see KafkaProducer)."""
+    verify_only: _builtins.bool
+    """With `is_client_epoch`: add nothing, and fail unless the open transaction has these participants."""
     @_builtins.property
     def participants(self) -> Global___Participants:
         """At least one."""
@@ -530,10 +574,12 @@ class AddToTransactionRequest(_message.Message):
         producer_id: _builtins.int = ...,
         producer_epoch: _builtins.int = ...,
         participants: Global___Participants | None = ...,
+        is_client_epoch: _builtins.bool = ...,
+        verify_only: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["participants", b"participants"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["participants", b"participants", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "transactional_id", b"transactional_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_client_epoch", b"is_client_epoch", "participants", b"participants", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "transactional_id", b"transactional_id", "verify_only", b"verify_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -546,6 +592,9 @@ class AddToTransactionResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     ERROR_FIELD_NUMBER: _builtins.int
+    PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
+    producer_epoch: _builtins.int
+    """The ticket's epoch, under which the participants store the transaction's data."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """Absent on success: the participants will get a marker."""
@@ -554,10 +603,11 @@ class AddToTransactionResponse(_message.Message):
         self,
         *,
         error: _errors_pb2.Error | None = ...,
+        producer_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "producer_epoch", b"producer_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -573,12 +623,17 @@ class WriteMarkersRequest(_message.Message):
     MARKER_EPOCH_FIELD_NUMBER: _builtins.int
     COMMIT_FIELD_NUMBER: _builtins.int
     PARTICIPANTS_FIELD_NUMBER: _builtins.int
+    CLIENT_EPOCH_FIELD_NUMBER: _builtins.int
     producer_id: _builtins.int
     """The transaction's producer id."""
     marker_epoch: _builtins.int
     """The transaction's epoch plus one."""
     commit: _builtins.bool
     """False = aborted."""
+    client_epoch: _builtins.int
+    """Present if the producer is a Kafka client that keeps this client epoch, so that its sequences continue in
+    its next transaction. A partition's marker then has the next sequence as its `base_sequence`.
+    """
     @_builtins.property
     def participants(self) -> Global___Participants:
         """The participants that must store the marker."""
@@ -590,12 +645,15 @@ class WriteMarkersRequest(_message.Message):
         marker_epoch: _builtins.int = ...,
         commit: _builtins.bool = ...,
         participants: Global___Participants | None = ...,
+        client_epoch: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["participants", b"participants"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_client_epoch", b"_client_epoch", "client_epoch", b"client_epoch", "participants", b"participants"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "marker_epoch", b"marker_epoch", "participants", b"participants", "producer_id", b"producer_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_client_epoch", b"_client_epoch", "client_epoch", b"client_epoch", "commit", b"commit", "marker_epoch", b"marker_epoch", "participants", b"participants", "producer_id", b"producer_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__client_epoch: _TypeAlias = _typing.Literal["client_epoch"]  # noqa: Y015
+    _WhichOneofArgType__client_epoch: _TypeAlias = _typing.Literal["_client_epoch", b"_client_epoch"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__client_epoch) -> _WhichOneofReturnType__client_epoch | None: ...
 
 Global___WriteMarkersRequest: _TypeAlias = WriteMarkersRequest  # noqa: Y015
 

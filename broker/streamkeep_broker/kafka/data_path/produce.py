@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Generator
+from contextlib import suppress
 from typing import Final
 
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.conversions import Conversions
 from streamkeep_broker.kafka.data_path.lookup import find_partition
+from streamkeep_broker.kafka.data_path.transactional import VerifiedPartitions
 from streamkeep_broker.kafka.records.batches import (
     NO_PRODUCER_ID,
     TRANSACTIONAL,
@@ -30,10 +32,11 @@ from streamkeep_broker.kafka.wire.records import (
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.services.access.producers import check_producer
-from streamkeep_common.authorization.terms import TOPIC, WRITE
+from streamkeep_broker.transactions.host_calls import KafkaWriter
+from streamkeep_common.authorization.terms import TOPIC, TRANSACTIONAL_ID, WRITE
 from streamkeep_common.errors import (
     BatchTooLargeError,
-    InvalidTransactionStateError,
+    InvalidBatchError,
     OutOfOrderSequenceError,
     StreamkeepError,
 )
@@ -43,11 +46,16 @@ from streamkeep_proto.v1 import errors_pb2
 MAX_RETRIES_AWAITED: Final = 10_000
 
 _STORAGE_ERROR_SINCE: Final = 4
+_TRANSACTIONS_V2_SINCE: Final = 12
 _OVERRIDES: Final[Overrides] = {
     errors_pb2.AUTHORIZATION_FAILED: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,  # somebody else's producer id
     errors_pb2.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR,
+    # Clients retry this code, but not the ones that a transaction coordinator would answer.
+    errors_pb2.CONCURRENT_TRANSACTIONS: ErrorCode.NOT_ENOUGH_REPLICAS,
+    errors_pb2.TRANSACTION_HOST_UNAVAILABLE: ErrorCode.NOT_ENOUGH_REPLICAS,
     # Clients take a duplicate for a success. But a producer may have resumed after this sequence without ever
-    # storing it, and a real retry is always among the five batches that the log remembers.
+    # storing it, and a real retry is always among the five batches that the log remembers. A producer
+    # never retries a batch after its transaction has ended, so markers do not change that.
     errors_pb2.DUPLICATE_SEQUENCE: ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
 }
 
@@ -120,8 +128,14 @@ class Produce:
     """
 
     def __init__(
-        self, broker: BrokerServices, call: Call, conversions: Conversions, cache: BatchCache
+        self,
+        broker: BrokerServices,
+        call: Call,
+        request: ProduceRequest,
+        conversions: Conversions,
+        cache: BatchCache,
     ) -> None:
+        self._request = request
         self._broker = broker
         self._call = call
         self._conversions = conversions
@@ -129,13 +143,17 @@ class Produce:
         self._retries = call.connection.state(AwaitedRetries)
         self._received_at_s = broker.clock.monotonic()
         self._responses: list[TopicProduceResponse] = []
-        self._wants_response = True
+        self._writer: KafkaWriter | None = None
+        """The producer of the request's transactional batches, once their partitions have been verified."""
+        self._verification_error: StreamkeepError | None = None
         self._unfinished = 1  # the pending batches, and `start` itself
 
-    async def start(self, request: ProduceRequest) -> None:
+    async def start(self) -> None:
         """Append the batches in order. The response follows when they are replicated."""
-        self._wants_response = request.acks != 0
+        request = self._request
         invalid = ErrorCode.NONE if request.acks in (-1, 0, 1) else ErrorCode.INVALID_REQUIRED_ACKS
+        if request.transactional_id is not None:
+            invalid = invalid or self._call.check(WRITE, TRANSACTIONAL_ID, request.transactional_id)
         batch_count = size_bytes = 0
         for topic in request.topic_data:
             refusal = invalid or self._call.check(WRITE, TOPIC, topic.name)
@@ -158,7 +176,7 @@ class Produce:
         if self._unfinished:
             return
         self._broker.produce.observer.answered(self._broker.clock.monotonic() - self._received_at_s)
-        if self._wants_response:
+        if self._request.acks:
             if self._call.version < _STORAGE_ERROR_SINCE:
                 hide_storage_errors(each for topic in self._responses for each in topic.partition_responses)
             self._call.respond(ProduceResponse(responses=self._responses))
@@ -178,6 +196,8 @@ class Produce:
                     f"the batch has {len(records)} bytes; the limit is {MAX_BATCH_BYTES}"
                 )
             header = unpack_batch_header(records)
+            if header.attributes & TRANSACTIONAL:
+                await self._verify(topic, index, header)
             steps = self._convert_and_store(topic, index, header, records, pending)
             await self._conversions.run(steps, attributes=header.attributes, size_bytes=len(records))
         except StreamkeepError as error:
@@ -191,7 +211,13 @@ class Produce:
     ) -> Generator[None, None, None]:
         is_next = self._retries.arrived(topic, index, header)
         partition = self._admit(topic, index, header)
-        produced = yield from convert_produced(header, records, now_ms=self._broker.clock.now_ms())
+        stored_header = header
+        if header.attributes & TRANSACTIONAL:
+            stored_epoch = self._call.connection.state(VerifiedPartitions).stored_epoch(partition)
+            stored_header = header._replace(producer_epoch=stored_epoch)
+        produced = yield from convert_produced(stored_header, records, now_ms=self._broker.clock.now_ms())
+        if header.attributes & TRANSACTIONAL:
+            produced = _as_transactional(produced, header.producer_epoch, partition)
         if not is_next:
             if header.producer_id not in partition.log.producers.by_id:
                 raise OutOfOrderSequenceError(
@@ -204,15 +230,49 @@ class Produce:
         """Return the batch's partition, after the cheap checks that can reject the batch before it is
         converted.
         """
-        caller = self._call.caller
-        if caller and header.producer_id > 0 and (refusal := check_producer(caller, header.producer_id, "")):
-            raise refusal
+        caller, producer_id = self._call.caller, header.producer_id
+        if caller and producer_id > 0:
+            transactional_id = self._request.transactional_id if header.attributes & TRANSACTIONAL else None
+            if refusal := check_producer(caller, producer_id, transactional_id or ""):
+                raise refusal
+        return self._find_writable(topic, index)
+
+    def _find_writable(self, topic: str, index: int) -> Partition:
         partition = find_partition(self._broker, topic, index)
         partition.check_leads(0)
         partition.check_clients_may_write()
-        if header.attributes & TRANSACTIONAL:
-            raise InvalidTransactionStateError("transactions are not supported over the Kafka protocol")
         return partition
+
+    async def _verify(self, topic: str, index: int, header: BatchHeader) -> None:
+        """Raise StreamkeepError unless the transaction's host allows a transactional batch.
+
+        The request's first such batch makes one call to the host for all of the request's partitions.
+        """
+        transactional_id = self._request.transactional_id
+        if transactional_id is None:
+            raise InvalidBatchError("a request with transactional batches must have a transactional id")
+        self._admit(topic, index, header)
+        is_v2 = self._call.version >= _TRANSACTIONS_V2_SINCE
+        writer = KafkaWriter(transactional_id, header.producer_id, header.producer_epoch, is_v2)
+        if self._writer is None:
+            self._writer, verified = writer, self._call.connection.state(VerifiedPartitions)
+            try:
+                await verified.verify(self._broker.hosts.transaction_calls, writer, self._all_writable())
+            except StreamkeepError as error:
+                self._verification_error = error
+        if writer != self._writer:
+            raise InvalidBatchError("a request's transactional batches must have one producer id and epoch")
+        if self._verification_error is not None:
+            raise self._verification_error
+
+    def _all_writable(self) -> list[Partition]:
+        """Return the request's partitions that this broker leads and the client may write to."""
+        partitions = []
+        for topic in self._request.topic_data:
+            for item in topic.partition_data if self._call.may(WRITE, TOPIC, topic.name) else ():
+                with suppress(StreamkeepError):  # The error is reported when the batch has its turn.
+                    partitions.append(self._find_writable(topic.name, item.index))
+        return partitions
 
     def _store(
         self, partition: Partition, produced: ProducedBatch, records: bytes, pending: _PendingBatch
@@ -226,6 +286,28 @@ class Produce:
         if pending.base_offset == offset and produced.is_verbatim and not pending.has_append_time:
             key = log.key, offset, epoch, batch.records_crc32c
             self._cache.put(key, FetchedBatch(place_batch(records, offset, epoch)))
+
+
+def _as_transactional(produced: ProducedBatch, client_epoch: int, partition: Partition) -> ProducedBatch:
+    """Attach the epoch that the producer sent to a converted batch, which has the stored epoch.
+
+    Raises OutOfOrderSequenceError if the batch has overtaken the first one of its client epoch. That is
+    certain only in the epoch's first transaction: later, the partition may have forgotten the producer.
+    """
+    batch = produced.batch
+    is_first_transaction = batch.producer_epoch == client_epoch
+    if (
+        is_first_transaction
+        and batch.base_sequence
+        and batch.producer_id not in partition.log.producers.by_id
+    ):
+        raise OutOfOrderSequenceError(
+            f"producer {batch.producer_id} begins with sequence {batch.base_sequence}, not 0"
+        )
+    return produced._replace(
+        converted=produced.converted._replace(client_epoch=client_epoch),
+        is_verbatim=produced.is_verbatim and is_first_transaction,
+    )
 
 
 def _is_temporary(error: StreamkeepError | None) -> bool:

@@ -1,4 +1,4 @@
-"""InitProducerId for idempotent producers, and DescribeProducers."""
+"""InitProducerId and DescribeProducers."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Final
 
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.lookup import find_topic_id
+from streamkeep_broker.kafka.handlers.transactions import init_transactional_producer
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import producers as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode, error_code
@@ -17,7 +18,9 @@ from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError
 from streamkeep_proto.v1 import broker_pb2
 
 _INIT_ACCESS: Final = Access(
-    needs=[(WRITE, TOPIC)], note="Any topic will do, and so will `idempotent-write` on the cluster."
+    needs=[(WRITE, TOPIC)],
+    note="Any topic will do, and so will `idempotent-write` on the cluster. A transactional producer needs "
+    "`write` on its transactional id instead.",
 )
 
 _logger = logging.getLogger(__name__)
@@ -35,12 +38,7 @@ class ProducerHandlers(Handlers):
         A producer without a transactional id always gets a new id, even if it sends its old one.
         """
         if request.transactional_id is not None:
-            _logger.warning(
-                "refusing the producer at %s: transactions are not supported over the Kafka protocol",
-                call.info.peer,
-            )
-            # Clients retry most other errors until they time out.
-            return wire.InitProducerIdResponse(error_code=ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+            return await init_transactional_producer(self.broker, request.transactional_id, request, call)
         try:
             issued = await call.rpc(methods.INIT_PRODUCER, broker_pb2.InitProducerRequest())
         except AuthorizationFailedError:

@@ -31,7 +31,7 @@ class RecordHandlers(Handlers):
 
     @handles(PRODUCE, access=Access(needs=[(WRITE, TOPIC)]), quota=PRODUCE_BYTES, is_pipelined=True)
     async def produce(self, request: ProduceRequest, call: Call) -> None:
-        await Produce(self.broker, call, self._to_columns, self._cache).start(request)
+        await Produce(self.broker, call, request, self._to_columns, self._cache).start()
 
     @handles(FETCH, access=Access(needs=[(READ, TOPIC)]), quota=FETCH_BYTES)
     async def fetch(self, request: FetchRequest, call: Call) -> FetchResponse:

@@ -16,7 +16,7 @@ class PartitionResult:
 
 @message
 class TopicResult:
-    """The outcome for one topic in OffsetCommit and OffsetDelete."""
+    """The outcome for one topic in OffsetCommit, TxnOffsetCommit and OffsetDelete."""
 
     name: str
     partitions: Sequence[PartitionResult]
@@ -60,6 +60,49 @@ OFFSET_COMMIT: Final = Api(
     flexible_since=8,
     request=OffsetCommitRequest,
     response=OffsetCommitResponse,
+)
+
+
+@message
+class TxnOffsetCommitRequestPartition:
+    partition_index: Int32
+    committed_offset: Int64
+    committed_leader_epoch: Int32 = field(since=2, default=-1)
+    committed_metadata: str | None = None
+
+
+@message
+class TxnOffsetCommitRequestTopic:
+    name: str
+    partitions: Sequence[TxnOffsetCommitRequestPartition]
+
+
+@message
+class TxnOffsetCommitRequest:
+    transactional_id: str
+    group_id: str
+    producer_id: Int64
+    producer_epoch: Int16
+    generation_id: Int32 = field(since=3, default=-1)
+    member_id: str = field(since=3, default="")
+    group_instance_id: str | None = field(since=3, default=None)
+    topics: Sequence[TxnOffsetCommitRequestTopic]
+
+
+@message
+class TxnOffsetCommitResponse:
+    throttle_time_ms: Int32 = 0
+    topics: Sequence[TopicResult]
+
+
+TXN_OFFSET_COMMIT: Final = Api(
+    key=28,
+    name="TxnOffsetCommit",
+    min_version=0,
+    max_version=5,
+    flexible_since=3,
+    request=TxnOffsetCommitRequest,
+    response=TxnOffsetCommitResponse,
 )
 
 

@@ -24,10 +24,27 @@ class ApiVersion:
 
 
 @message
+class SupportedFeature:
+    name: str
+    min_version: Int16
+    max_version: Int16
+
+
+@message
+class FinalizedFeature:
+    name: str
+    max_version_level: Int16
+    min_version_level: Int16
+
+
+@message
 class ApiVersionsResponse:
     error_code: Int16 = 0
     api_keys: Sequence[ApiVersion]
     throttle_time_ms: Int32 = field(since=1, default=0)
+    supported_features: Sequence[SupportedFeature] = field(since=3, tag=0, default=())
+    finalized_features_epoch: Int64 = field(since=3, tag=1, default=-1)
+    finalized_features: Sequence[FinalizedFeature] = field(since=3, tag=2, default=())
 
 
 API_VERSIONS: Final = Api(

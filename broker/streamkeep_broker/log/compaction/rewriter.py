@@ -10,7 +10,8 @@ all older records of the key, because every pass starts at the beginning of the 
 Compaction stays below the last stable offset, so every transaction that it sees has ended. Aborted batches
 are emptied, and committed ones become non-transactional. After that, only a follower that copied the original
 batches needs the transaction marker. Markers are therefore kept and dropped like tombstones, and a follower
-that misses one copies the log again.
+that misses one copies the log again. A marker that carries an active producer's sequence forward is kept
+while it is that producer's last batch, or a new replica could learn an outdated sequence from an earlier one.
 """
 
 from __future__ import annotations
@@ -95,7 +96,7 @@ class Rewriter:
         columns = decode_batch(batch, check=False, null_headers=True)
         left = self._judge(header, columns)
         is_whole = len(left.indexes) == len(columns)
-        is_last = header.base_offset >= self._rules.last_batches.get(header.producer_id, header.next_offset)
+        is_last = self._is_producers_last(header)
         self.has_tombstones |= bool(left.tombstones_ms)
         if is_whole and not left.tombstones_ms and (is_last or header.records_bytes >= UNCHANGED_FROM_BYTES):
             return [*self.finish(), flagged_frame(frame, header, COMPACTED)]
@@ -123,7 +124,12 @@ class Rewriter:
     def _keeps_marker(self, header: FrameHeader) -> bool:
         rules = self._rules
         is_recent = rules.now_ms - header.append_time_ms < rules.delete_retention_ms
-        return is_recent or header.base_offset >= rules.drop_below
+        has_needed_sequence = header.base_sequence > 0 and self._is_producers_last(header)
+        return is_recent or has_needed_sequence or header.base_offset >= rules.drop_below
+
+    def _is_producers_last(self, header: FrameHeader) -> bool:
+        """Return whether the batch or marker may be the last one of a producer that is still active."""
+        return header.base_offset >= self._rules.last_batches.get(header.producer_id, header.next_offset)
 
     def _decided(self, frame: bytes, header: FrameHeader) -> bytes:
         """Convert a transactional batch, or an expired transaction marker, into a non-transactional batch.

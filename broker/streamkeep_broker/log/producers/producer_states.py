@@ -5,7 +5,8 @@ Sequence numbers count records, start at 0 in each epoch, and wrap to 0 after 21
 accepted only in order, so a batch with an earlier sequence than the latest is always a duplicate.
 
 Every transaction has its own producer epoch (KIP-890). Its commit or abort marker carries a later epoch,
-which fences late batches and resets the sequence.
+which fences late batches and resets the sequence. The exception is a producer that uses Kafka's transaction
+protocol v1: it keeps one *client epoch* for many transactions, and its markers carry its sequence forward.
 """
 
 from __future__ import annotations
@@ -28,9 +29,7 @@ REMEMBERED_BATCHES = 5
 _SEQUENCES = MAX_SEQUENCE + 1
 
 NO_SEQUENCE = -1
-"""The sequence number recorded for a transaction marker, so that the producer's next expected
-sequence is 0.
-"""
+"""The first sequence number recorded for a transaction marker."""
 
 MIN_FENCE_MS = 600_000
 """The minimum time for which a transaction marker's producer epoch is remembered, despite
@@ -54,7 +53,8 @@ class Duplicate(NamedTuple):
 class StoredBatch(NamedTuple):
     """The sequence numbers and offsets of a producer's recent batch, kept to detect duplicates.
 
-    A transaction marker is recorded in the same form, without sequence numbers.
+    A transaction marker is recorded in the same form. Its first sequence is NO_SEQUENCE, and its last
+    sequence is one less than the sequence that the producer's next batch must have.
     """
 
     first_sequence: int
@@ -92,9 +92,17 @@ class ProducerStates:
         return self._states
 
     def check(
-        self, producer_id: int, producer_epoch: int, base_sequence: int, record_count: int
+        self,
+        producer_id: int,
+        producer_epoch: int,
+        base_sequence: int,
+        record_count: int,
+        client_epoch: int | None = None,
     ) -> Duplicate | None:
         """Return None if the batch may be appended, or a Duplicate if it already was.
+
+        `client_epoch` is the epoch that a Kafka producer sent, if the batch is to be stored under another.
+        Sequence numbers restart only with a new client epoch.
 
         Raises UnknownProducerError (no state, and not a first batch), ProducerFencedError (an older epoch),
         DuplicateSequenceError (a duplicate too old to locate) or OutOfOrderSequenceError (a gap).
@@ -106,8 +114,11 @@ class ProducerStates:
                     f"producer {producer_id} is unknown, but sent sequence {base_sequence}, not 0"
                 )
             return None
-        if producer_epoch != state.epoch:
-            _check_new_epoch(producer_id, state.epoch, producer_epoch, base_sequence)
+        if producer_epoch < state.epoch:
+            raise _fenced(producer_id, state.epoch, producer_epoch)
+        sequence_epoch = producer_epoch if client_epoch is None else client_epoch
+        if state.epoch < sequence_epoch:
+            _check_starts_at_zero(producer_id, sequence_epoch, base_sequence)
             return None
         last = state.batches[-1].last_sequence
         if base_sequence == _after(last):
@@ -135,6 +146,15 @@ class ProducerStates:
                 f"the transaction of producer {producer_id} with epoch {transaction.producer_epoch} is still "
                 f"open at offset {transaction.first_offset}"
             )
+
+    def next_sequence(self, producer_id: int, client_epoch: int) -> int:
+        """Return the sequence number of the next batch that a Kafka producer sends with this client epoch.
+
+        State from before that epoch is ignored, because it belongs to an earlier producer.
+        """
+        if not self.has_reached(producer_id, client_epoch):
+            return 0
+        return _after(self._states[producer_id].batches[-1].last_sequence)
 
     def has_reached(self, producer_id: int, producer_epoch: int) -> bool:
         """Whether the log has a batch or marker of the producer with this epoch or a later one."""
@@ -189,7 +209,11 @@ class ProducerStates:
 
     def _apply_marker(self, header: FrameHeader) -> None:
         marker = StoredBatch(
-            NO_SEQUENCE, NO_SEQUENCE, header.base_offset, header.next_offset, header.append_time_ms
+            NO_SEQUENCE,
+            header.base_sequence - 1,
+            header.base_offset,
+            header.next_offset,
+            header.append_time_ms,
         )
         self._states[header.producer_id] = ProducerState(header.producer_epoch, [marker])
         self.transactions.end(header.producer_id, header.base_offset, aborted=bool(header.attributes & ABORT))
@@ -205,7 +229,7 @@ class ProducerStates:
         silent = [key for key, state in self._states.items() if state.batches[-1].append_time_ms < oldest_ms]
         for producer_id in silent:
             last = self._states[producer_id].batches[-1]
-            is_fence = last.last_sequence == NO_SEQUENCE and now_ms - last.append_time_ms < MIN_FENCE_MS
+            is_fence = last.first_sequence == NO_SEQUENCE and now_ms - last.append_time_ms < MIN_FENCE_MS
             if not is_fence and producer_id not in self.transactions.open:
                 del self._states[producer_id]
 
@@ -216,9 +240,7 @@ def _fenced(producer_id: int, known_epoch: int, epoch: int) -> ProducerFencedErr
     )
 
 
-def _check_new_epoch(producer_id: int, known_epoch: int, epoch: int, base_sequence: int) -> None:
-    if epoch < known_epoch:
-        raise _fenced(producer_id, known_epoch, epoch)
+def _check_starts_at_zero(producer_id: int, epoch: int, base_sequence: int) -> None:
     if base_sequence:
         raise OutOfOrderSequenceError(
             f"the new epoch {epoch} of producer {producer_id} begins with sequence {base_sequence}, not 0"
@@ -239,6 +261,8 @@ def _find_duplicate(
             return Duplicate(batch.base_offset, batch.next_offset, batch.append_time_ms)
     sent = f"producer {producer_id} sent sequences {base_sequence} to {last_sequence}"
     oldest = batches[0].first_sequence
+    if oldest == NO_SEQUENCE and batches[0].last_sequence >= 0:  # a marker that carries the sequence forward
+        oldest = _after(batches[0].last_sequence)
     if oldest != NO_SEQUENCE and _is_behind(last_sequence, oldest):
         raise DuplicateSequenceError(f"{sent}, which were stored before the last {len(batches)} batches")
     raise OutOfOrderSequenceError(f"{sent}, but {_after(batches[-1].last_sequence)} was expected")

@@ -253,8 +253,9 @@ class Leadership:
         if producers.transactions.open:
             transactional = bool(batch.attributes & TRANSACTIONAL)
             producers.check_transaction(batch.producer_id, batch.producer_epoch, transactional=transactional)
+        client_epoch = None if converted is None else converted.client_epoch
         return producers.check(
-            batch.producer_id, batch.producer_epoch, batch.base_sequence, batch.record_count
+            batch.producer_id, batch.producer_epoch, batch.base_sequence, batch.record_count, client_epoch
         )
 
     def advance(self) -> None:

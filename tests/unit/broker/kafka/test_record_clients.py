@@ -272,11 +272,3 @@ def test_a_kafka_client_reads_the_same_as_the_sdk_and_reaches_the_end(cluster, c
     topic = request.getfixturevalue(fixture)
 
     assert client.read(cluster.kafka_address, topic) == read_natively(cluster, topic)
-
-
-def test_a_transactional_producer_fails_at_once(cluster):
-    options = {"bootstrap.servers": cluster.kafka_address, "transactional.id": "x", "log_level": 0}
-    with pytest.raises(confluent_kafka.KafkaException) as caught:
-        confluent_kafka.Producer(options).init_transactions(DEADLINE_S)
-
-    assert caught.value.args[0].fatal()

@@ -128,7 +128,7 @@ async def test_a_refused_batch_gets_kafkas_error_and_leaves_the_connection_usabl
         (ErrorCode.MESSAGE_TOO_LARGE, "t", kafka_batch([Row(bytes(1_000), b"k")]), {}),
         (ErrorCode.INVALID_TIMESTAMP, "t", kafka_batch([Row(b"v", b"k", timestamp_ms=2**50)]), {}),
         (
-            ErrorCode.INVALID_TXN_STATE,
+            ErrorCode.INVALID_RECORD,  # a transactional batch without a transactional id
             "t",
             altered(kafka_batch([b"v"], producer=(1, 0, 0)), attributes=16),
             {},
