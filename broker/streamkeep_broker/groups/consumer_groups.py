@@ -72,7 +72,7 @@ class ConsumerGroups:
         self._topics = environment.topics
         self._clock = environment.clock
         self._retention_clock = environment.retention_clock
-        self._rebalances = _RebalanceScheduler(self._rebalance, environment.clock)
+        self._rebalances = _RebalanceScheduler(self.rebalance, environment.clock)
         self._must_check_topics = False
         self._withheld: dict[str, dict[str, None]] = {}
         """For each group, the members whose next assignment is delayed until a transaction ends."""
@@ -141,7 +141,7 @@ class ConsumerGroups:
             partial(stream.send, MemberResponse(accepted=self._accepted(request, timeout_ms)))
         )
         owned = {(topic.topic_id, number) for topic in request.owned for number in topic.partitions}
-        self._release(group, member, [each for each in member.releasing if each not in owned])
+        self.release(group, member, [each for each in member.releasing if each not in owned])
         if presence.awaits_first_assignment and (member.epoch or group.is_settled):
             self._send_assignment(group, member)
         self._rebalances.schedule(group)
@@ -191,7 +191,7 @@ class ConsumerGroups:
         partitions = ((topic.topic_id, number) for topic in owned.topics for number in topic.partitions)
         presence.owns(partitions, owned.assignment)
         self._try(
-            partial(self._release, group, member, presence.released(member)),
+            partial(self.release, group, member, presence.released(member)),
             f"release partitions in {group_name}",
         )
 
@@ -203,7 +203,7 @@ class ConsumerGroups:
             presence.disconnect(self._clock.monotonic())
         else:
             presence.stream = None
-            self._remove(group, member, request.reason)
+            self.remove(group, member, request.reason)
         if stream is not None:
             self._store.when_stored(partial(stream.end, None), stream.end)
 
@@ -220,14 +220,15 @@ class ConsumerGroups:
         if reason is None:
             if released := presence.released(member):
                 self._try(
-                    partial(self._release, group, member, released), f"release partitions in {group_name}"
+                    partial(self.release, group, member, released), f"release partitions in {group_name}"
                 )
-        elif self._try(partial(self._remove, group, member, reason), f"remove {member_id} from {group_name}"):
+        elif self._try(partial(self.remove, group, member, reason), f"remove {member_id} from {group_name}"):
             _logger.info(
                 "removed member %s from group %s: %s", member_id, group_name, LeaveReason.Name(reason).lower()
             )
 
-    def _remove(self, group: Group, member: Member, reason: LeaveReason.ValueType) -> None:
+    def remove(self, group: Group, member: Member, reason: LeaveReason.ValueType) -> None:
+        """Remove the member from the group, free its partitions and end its session."""
         self._store.write(leave(group, member, reason, now_ms=self._retention_clock.stamp_ms()))
         self._end_session(
             group.name,
@@ -243,7 +244,8 @@ class ConsumerGroups:
         if presence is not None and presence.stream is not None:
             self._store.when_stored(partial(presence.stream.end, error), presence.stream.end)
 
-    def _release(self, group: Group, member: Member, partitions: Collection[Partition]) -> None:
+    def release(self, group: Group, member: Member, partitions: Collection[Partition]) -> None:
+        """Take revoked partitions from the member and give them to their target owners."""
         if partitions:
             self._store.write(release(group, member, partitions))
 
@@ -280,7 +282,8 @@ class ConsumerGroups:
                     self._must_check_topics = True
             self._rebalances.schedule(group)
 
-    def _rebalance(self, name: str) -> None:
+    def rebalance(self, name: str) -> None:
+        """Compute and store the group's target assignment now, unless it is up to date."""
         group = self._store.groups.get(name)
         if group is None or group.is_settled:
             return

@@ -15,7 +15,8 @@ from streamkeep_broker.groups.classic.groups import ClassicGroups
 from streamkeep_broker.groups.classic.requests import Identity
 from streamkeep_broker.groups.consumer_groups import ConsumerGroups
 from streamkeep_broker.groups.describe import describe_group
-from streamkeep_broker.groups.group import GroupKind
+from streamkeep_broker.groups.group import GroupKind, Member
+from streamkeep_broker.groups.heartbeats.members import HeartbeatMembers, check_sender
 from streamkeep_broker.groups.membership import check_name
 from streamkeep_broker.groups.orphans import OrphanAborts
 from streamkeep_broker.groups.queues.frames import FrameCache
@@ -45,6 +46,7 @@ class GroupShard:
         self._environment = environment
         self._orphans = OrphanAborts(self.store, environment.abort_transaction)
         self.consumers = ConsumerGroups(self.store, self._orphans, environment)
+        self.heartbeats = HeartbeatMembers(self.store, self.consumers, environment)
         self.classic = ClassicGroups(self.store, environment)
         self.queues = Queues(self.store, self.consumers, environment, frames)
 
@@ -65,9 +67,9 @@ class GroupShard:
 
         A commit over the Kafka protocol has `kafka_sender` in place of the member id and epoch.
         """
-        group, member = self.store.existing_or_empty(name), None
+        group = self.store.existing_or_empty(name)
         if kafka_sender is not None and kafka_sender.claims_membership:
-            self.classic.check_commit(name, kafka_sender)
+            member, member_epoch = self.check_kafka_committer(name, kafka_sender), kafka_sender.generation
         else:
             member = offsets.check_committer(group, member_id)
         changes, failures = offsets.commit(
@@ -78,6 +80,7 @@ class GroupShard:
             member_epoch=member_epoch,
             now_ms=self._environment.retention_clock.stamp_ms(),
             negative_deletes=kafka_sender is not None,
+            accepts_unowned=kafka_sender is not None,
         )
         if not validate_only:
             try:
@@ -86,6 +89,18 @@ class GroupShard:
             except StreamkeepError as error:
                 return fail_remaining(topics, failures, error)
         return failures
+
+    def check_kafka_committer(self, name: str, sender: Identity) -> Member | None:
+        """Raise StreamkeepError unless the Kafka client is a member of the group that may commit offsets.
+
+        Returns None for a member of a classic group. A KIP-848 member is returned, and the caller must check
+        each partition against it with `offsets.commit`.
+        """
+        group = self.store.existing_or_empty(name)
+        if group.members and group.kind is GroupKind.CONSUMER:
+            return check_sender(group, sender)
+        self.classic.check_commit(name, sender)
+        return None
 
     def describe(self, name: str) -> GroupInfo:
         """Describe a group of any kind. Raises UnknownGroupError if it does not exist."""

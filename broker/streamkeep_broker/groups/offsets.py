@@ -61,10 +61,12 @@ def commit(
     member_epoch: int = 0,
     now_ms: int,
     negative_deletes: bool = False,
+    accepts_unowned: bool = False,
 ) -> Commit:
     """Validate each offset and return the changes and failures. Call `check_committer` first.
 
     With `negative_deletes`, a negative offset deletes the committed offset, as Kafka's clients expect.
+    With `accepts_unowned`, the member may also commit partitions that no member owns.
     """
     changes, failures = [], []
     unstable = group.unstable
@@ -74,7 +76,7 @@ def commit(
             deletes = negative_deletes and item.offset < 0
             try:
                 _check_offset(image, partition, PartitionOffset() if deletes else item)
-                if member is not None:
+                if member is not None and (partition in group.holders or not accepts_unowned):
                     _check_holds(group, member, partition, member_epoch)
                 if unstable:
                     check_stable(unstable, [partition])

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from streamkeep_broker.kafka.call import Call
+from streamkeep_broker.kafka.handlers.acls import AclHandlers
 from streamkeep_broker.kafka.handlers.configs import ConfigHandlers
+from streamkeep_broker.kafka.handlers.consumer_groups import ConsumerGroupHandlers
 from streamkeep_broker.kafka.handlers.group_offsets import GroupOffsetHandlers
 from streamkeep_broker.kafka.handlers.groups import (
     CoordinatorHandlers,
@@ -43,6 +45,7 @@ FAMILIES: Final[tuple[type[Handlers], ...]] = (
     CoordinatorHandlers,
     MembershipHandlers,
     GroupAdminHandlers,
+    ConsumerGroupHandlers,
     GroupOffsetHandlers,
     RecordHandlers,
     LogOffsetHandlers,
@@ -50,6 +53,7 @@ FAMILIES: Final[tuple[type[Handlers], ...]] = (
     TopicHandlers,
     ConfigHandlers,
     LogDirHandlers,
+    AclHandlers,
 )
 
 ROUTES: Final[tuple[Route, ...]] = tuple(

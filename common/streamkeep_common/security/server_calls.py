@@ -32,6 +32,8 @@ _FORWARDED_CALLS: Final = frozenset(
         methods.ADD_PARTITIONS,
         methods.ALTER_TOPIC_SETTINGS,
         methods.DESCRIBE_PROCESS_SETTINGS,
+        methods.LIST_ACLS,
+        methods.ALTER_ACLS,
         methods.FIND_GROUP_HOSTS,
         methods.FIND_TRANSACTION_HOSTS,
     )

@@ -223,6 +223,13 @@ BROKER_SETTINGS = SettingsTable(
             "The client must allow this and have the `create` permission. `streamctl dev` turns it on.",
         ),
         (
+            "kafka_consumer_session_timeout_ms",
+            duration(1_000, 30 * _MINUTE_MS),
+            "45000",
+            "A Kafka client with `group.protocol=consumer` is removed from its group after this long without "
+            "a heartbeat. Kafka calls this `group.consumer.session.timeout.ms`.",
+        ),
+        (
             "kafka_max_connections",
             Integer(1, 1_000_000),
             "10000",
@@ -275,6 +282,7 @@ class BrokerSettings(AuthorizationSettings):
     stop_timeout_ms: int
     stop_catch_up_ms: int
     kafka_auto_create_topics: Literal["off", "on"]
+    kafka_consumer_session_timeout_ms: int
     kafka_max_connections: int
 
     listeners: tuple[ListenerSettings, ...] = ()

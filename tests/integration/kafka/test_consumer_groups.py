@@ -1,4 +1,4 @@
-"""Classic groups with confluent-kafka, aiokafka and kafka-python, and as streamctl shows them."""
+"""Consumer groups with confluent-kafka, aiokafka and kafka-python, and as streamctl shows them."""
 
 import asyncio
 import time
@@ -43,6 +43,8 @@ class Librdkafka:
             "session.timeout.ms": 120_000,
             "fetch.wait.max.ms": 50,
         }
+        if settings.get("group.protocol") == "consumer":  # The broker decides these.
+            del defaults["heartbeat.interval.ms"], defaults["session.timeout.ms"]
         self.consumer = confluent_kafka.Consumer(defaults | settings)
         self.values, self.revoked = [], []
         self.consumer.subscribe(
@@ -86,12 +88,19 @@ def describe(cluster, group):
         return admin.describe_groups([group]).values_or_raise()[group]
 
 
-@pytest.mark.parametrize(("strategy", "revoked"), [("range", 4), ("cooperative-sticky", 2)])
-def test_a_second_consumer_takes_half_and_resumes_at_the_committed_offsets(start, strategy, revoked):
-    first = start({"partition.assignment.strategy": strategy})
+@pytest.mark.parametrize(
+    ("settings", "revoked"),
+    [
+        ({"partition.assignment.strategy": "range"}, 4),
+        ({"partition.assignment.strategy": "cooperative-sticky"}, 2),
+        ({"group.protocol": "consumer"}, 2),
+    ],
+)
+def test_a_second_consumer_takes_half_and_resumes_at_the_committed_offsets(start, settings, revoked):
+    first = start(settings)
     poll_until(lambda: len(first.values) == 20, first)
     first.consumer.commit(asynchronous=False)
-    second = start({"partition.assignment.strategy": strategy})
+    second = start(settings)
     poll_until(lambda: len(first.owned) == len(second.owned) == 2, first, second)
     assert (first.owned | second.owned, len(first.revoked)) == (ALL, revoked)
     assert [each.offset for each in second.consumer.committed(second.consumer.assignment())] == [5, 5]
@@ -100,12 +109,13 @@ def test_a_second_consumer_takes_half_and_resumes_at_the_committed_offsets(start
     assert (sorted(first.values), second.values) == (list(range(20)), [])
 
 
-def test_a_static_member_restarts_without_a_rebalance(cluster, start, request):
-    first, second = start({"group.instance.id": "a"}), start({"group.instance.id": "b"})
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_static_member_restarts_without_a_rebalance(cluster, start, request, protocol):
+    first, second = (start({"group.instance.id": each, "group.protocol": protocol}) for each in "ab")
     poll_until(lambda: len(first.owned) == len(second.owned) == 2, first, second)
     generation, owned = describe(cluster, request.node.name).group_epoch, first.owned
     first.consumer.close()
-    successor = start({"group.instance.id": "a"})
+    successor = start({"group.instance.id": "a", "group.protocol": protocol})
     poll_until(lambda: successor.owned == owned, successor, second)
     assert describe(cluster, request.node.name).group_epoch == generation
 
@@ -171,12 +181,3 @@ def test_streamctl_describes_and_resets_a_classic_group(cluster, start, request,
     successor = start()
     poll_until(lambda: len(successor.values) == 9, successor)
     assert sorted(successor.values) == [0, 4, 8, 12, 13, 16, 17, 18, 19]
-
-
-def test_a_consumer_that_wants_the_newer_group_protocol_fails_instead_of_waiting(cluster):
-    settings = {"bootstrap.servers": cluster.kafka_bootstrap, "group.id": "g", "group.protocol": "consumer"}
-    with confluent_kafka.Consumer(settings) as consumer:
-        consumer.subscribe(["orders"])
-        error = consumer.poll(DEADLINE_S).error()
-
-    assert error.code() == confluent_kafka.KafkaError._FATAL and "version not supported" in error.str()

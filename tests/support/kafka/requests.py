@@ -38,6 +38,15 @@ def ordinary_values(topic, group):
         **dict.fromkeys(["generation_id_or_member_epoch", "current_leader_epoch", "member_epoch"], -1),
         **dict.fromkeys(["acks", "replica_id", "producer_id", "producer_epoch", "session_epoch"], -1),
         **dict.fromkeys(["num_partitions", "replication_factor", "endpoint_type"], 1),
+        **dict.fromkeys(["instance_id", "rack_id", "server_assignor", "subscribed_topic_regex"], None),
+        **dict.fromkeys(["resource_name_filter", "host_filter"], None),
+        **dict.fromkeys(["principal", "principal_filter"], "User:nobody"),
+        **dict.fromkeys(["operation", "permission_type", "resource_pattern_type", "pattern_type_filter"], 3),
+        "resource_type_filter": 2,
+        "host": "*",
+        ".member_epoch": 0,
+        "subscribed_topic_names": topic,
+        "group_ids": group,
         "count": 2,
         "resource_type": 2,
         "protocol_type": "consumer",
@@ -47,7 +56,14 @@ def ordinary_values(topic, group):
     }
 
 
-_EMPTY = {"assignments", "states_filter", "types_filter", "forgotten_topics_data", "configuration_keys"}
+_EMPTY = {
+    "topic_partitions",
+    "assignments",
+    "states_filter",
+    "types_filter",
+    "forgotten_topics_data",
+    "configuration_keys",
+}
 
 
 def build(cls, version, values, vary=lambda field, kind, value: value, parent=""):

@@ -9,20 +9,29 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from streamkeep_broker.groups.classic.requests import Identity
 from streamkeep_broker.groups.group import CONSUMER, Group, GroupKind, Partition
+from streamkeep_broker.groups.heartbeats.members import check_sender
 from streamkeep_broker.groups.records import as_columns
 from streamkeep_broker.kafka.call import Call
-from streamkeep_broker.kafka.handlers.groups import check_group, check_principal, group_error
+from streamkeep_broker.kafka.handlers.groups import (
+    check_group,
+    check_principal,
+    group_error,
+    is_consumer_group,
+)
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import group_offsets as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
 from streamkeep_common.authorization.terms import DELETE, DESCRIBE, GROUP, READ, TOPIC
 from streamkeep_common.errors import (
+    FencedMemberEpochError,
     GroupLoadingError,
     GroupNotEmptyError,
     GroupSubscribedError,
+    PartitionNotOwnedError,
     StreamkeepError,
     UnknownGroupError,
+    UnsupportedFeatureError,
     from_proto,
     raise_if_error,
 )
@@ -74,11 +83,17 @@ class GroupOffsetHandlers(Handlers):
         try:
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 check_principal(self.broker, call, name, sender)
+                has_member_epoch = sender.member_id in shard.store.existing_or_empty(name).members
+                if has_member_epoch and call.version < 9:
+                    raise UnsupportedFeatureError("a commit with a member epoch needs OffsetCommit version 9")
                 failures = shard.commit(name, offsets, kafka_sender=sender)
         except StreamkeepError as error:
             code = _commit_error(error, call.version)
             return {(topic.topic_id, each.partition): code for topic in offsets for each in topic.partitions}
-        return {(each.topic_id, each.partition): group_error(from_proto(each.error)) for each in failures}
+        return {
+            (each.topic_id, each.partition): _commit_error(from_proto(each.error), call.version)
+            for each in failures
+        }
 
     # --- OffsetFetch ---
 
@@ -88,10 +103,11 @@ class GroupOffsetHandlers(Handlers):
     )
     async def offset_fetch(self, request: wire.OffsetFetchRequest, call: Call) -> wire.OffsetFetchResponse:
         if call.version >= 8:
-            wanted = {each.group_id: each.topics for each in request.groups}
-            groups = [await self._fetch(name, topics, request, call) for name, topics in wanted.items()]
+            wanted = {each.group_id: each for each in request.groups}
+            groups = [await self._fetch(each, request, call) for each in wanted.values()]
             return wire.OffsetFetchResponse(groups=groups)
-        group = await self._fetch(request.group_id, request.topics, request, call)
+        only = wire.OffsetFetchRequestGroup(group_id=request.group_id, topics=request.topics)
+        group = await self._fetch(only, request, call)
         if group.error_code and call.version < 2:  # This version has errors only for partitions.
             topics = request.topics or ()
             group.topics = [
@@ -100,17 +116,16 @@ class GroupOffsetHandlers(Handlers):
         return wire.OffsetFetchResponse(topics=group.topics, error_code=group.error_code)
 
     async def _fetch(
-        self,
-        name: str,
-        topics: Sequence[wire.OffsetFetchRequestTopic] | None,
-        request: wire.OffsetFetchRequest,
-        call: Call,
+        self, asked: wire.OffsetFetchRequestGroup, request: wire.OffsetFetchRequest, call: Call
     ) -> wire.OffsetFetchResponseGroup:
+        name, topics = asked.group_id, asked.topics
         if refusal := check_group(call, DESCRIBE, name):
             return wire.OffsetFetchResponseGroup(group_id=name, error_code=refusal)
         try:
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 group, image = shard.store.existing_or_empty(name), self.broker.image()
+                if asked.member_epoch >= 0 and is_consumer_group(group):
+                    check_sender(group, Identity(asked.member_id or "", generation=asked.member_epoch))
                 unstable = group.unstable if request.require_stable else {}
                 wanted = _committed_topics(group, image, call) if topics is None else _merged(topics)
                 found = [
@@ -120,7 +135,7 @@ class GroupOffsetHandlers(Handlers):
                     for topic, numbers in wanted.items()
                 ]
         except StreamkeepError as error:
-            return wire.OffsetFetchResponseGroup(group_id=name, error_code=group_error(error))
+            return wire.OffsetFetchResponseGroup(group_id=name, error_code=_member_error(error))
         return wire.OffsetFetchResponseGroup(group_id=name, topics=found)
 
     # --- OffsetDelete ---
@@ -208,6 +223,13 @@ def _commit_error(error: StreamkeepError, version: int) -> ErrorCode:
         return ErrorCode.UNKNOWN_MEMBER_ID
     if isinstance(error, UnknownGroupError) and version < 9:
         return ErrorCode.ILLEGAL_GENERATION
+    return _member_error(error)
+
+
+def _member_error(error: StreamkeepError) -> ErrorCode:
+    """Return the code for a failed offset request. The classic protocol's subclasses keep their own codes."""
+    if type(error) in (FencedMemberEpochError, PartitionNotOwnedError):
+        return ErrorCode.STALE_MEMBER_EPOCH
     return group_error(error)
 
 

@@ -64,9 +64,14 @@ from streamkeep_proto.v1.group_records_pb2 import ClassicMemberRecord, ClassicPr
 
 CREATION_WAIT_S: Final = 2.0
 """How long FindCoordinator waits for an internal topic that it has created to get its leaders."""
-CLASSIC_TYPE: Final = "classic"
-"""The group type of every listed group, because DescribeGroups describes them all."""
 
+CONSUMER_STATES: Final = {
+    groups_pb2.GROUP_EMPTY: "Empty",
+    groups_pb2.GROUP_RECONCILING: "Reconciling",
+    groups_pb2.GROUP_ASSIGNING: "Assigning",
+    groups_pb2.GROUP_STABLE: "Stable",
+}
+"""Kafka's names for the states of a group whose partitions the broker assigns."""
 _STATES: Final = {
     groups_pb2.GROUP_EMPTY: "Empty",
     groups_pb2.GROUP_RECONCILING: "PreparingRebalance",
@@ -123,6 +128,14 @@ def check_principal(broker: BrokerServices, call: Call, name: str, sender: Ident
         refusal := Members(broker.hosts.groups).check(caller, name, sender.member_id, sender.instance_id)
     ):
         raise refusal
+
+
+def is_consumer_group(group: Group) -> bool:
+    """Return whether Kafka would call the group's type `consumer`.
+
+    As in Kafka, a group that consists only of committed offsets has the type `classic`.
+    """
+    return group.kind is GroupKind.CONSUMER and group.epoch > 0
 
 
 class CoordinatorHandlers(Handlers):
@@ -237,24 +250,6 @@ class MembershipHandlers(Handlers):
             ],
         )
 
-    @handles(
-        wire.CONSUMER_GROUP_HEARTBEAT,
-        access=Access([(READ, GROUP)], "Always fails with `UNSUPPORTED_VERSION`."),
-    )
-    async def consumer_group_heartbeat(
-        self, request: wire.ConsumerGroupHeartbeatRequest, call: Call
-    ) -> wire.ConsumerGroupHeartbeatResponse:
-        """Reject ConsumerGroupHeartbeat, as Kafka does when KIP-848 is disabled.
-
-        If the API were not advertised at all, librdkafka would retry silently.
-        """
-        if refusal := check_group(call, READ, request.group_id):
-            return wire.ConsumerGroupHeartbeatResponse(error_code=refusal)
-        return wire.ConsumerGroupHeartbeatResponse(
-            error_code=ErrorCode.UNSUPPORTED_VERSION,
-            error_message="Streamkeep does not support group.protocol=consumer. Set group.protocol=classic.",
-        )
-
     @handles(wire.SYNC_GROUP, access=_READ_GROUP)
     async def sync_group(self, request: wire.SyncGroupRequest, call: Call) -> wire.SyncGroupResponse:
         name, sender = request.group_id, _sender(request)
@@ -312,7 +307,10 @@ class MembershipHandlers(Handlers):
         try:
             if not call.may(DELETE, GROUP, name):
                 check_principal(self.broker, call, name, sender)
-            shard.classic.leave(name, sender)
+            if is_consumer_group(shard.store.existing_or_empty(name)):
+                shard.heartbeats.remove(name, sender)
+            else:
+                shard.classic.leave(name, sender)
         except (AuthorizationFailedError, FencedInstanceError, UnknownMemberError) as error:
             code = group_error(error)
         return wire.MemberResponse(
@@ -354,8 +352,8 @@ def _join(request: wire.JoinGroupRequest, call: Call) -> Join:
 class GroupAdminHandlers(Handlers):
     """Handles the requests that list, describe and delete groups.
 
-    Every group is presented as a classic-protocol group, so that Kafka's tools also show the groups of
-    Streamkeep's own clients.
+    DescribeGroups presents every group as a classic-protocol group, so that tools which predate KIP-848 also
+    show the groups whose partitions the broker assigns.
     """
 
     @handles(wire.DESCRIBE_GROUPS, access=Access([(DESCRIBE, GROUP)]))
@@ -392,12 +390,7 @@ class GroupAdminHandlers(Handlers):
         host, sees_all = self.broker.hosts.groups, call.may(DESCRIBE, CLUSTER)
         try:
             groups = [
-                wire.ListedGroup(
-                    group_id=group.name,
-                    protocol_type=group.record.protocol_type,
-                    group_state=_STATES[state_of(group)],
-                    group_type=CLASSIC_TYPE,
-                )
+                _list_group(group, call.version)
                 for shard in host.all_shards().values()
                 for group in shard.store.groups
                 if sees_all or call.may(DESCRIBE, GROUP, group.name)
@@ -406,8 +399,7 @@ class GroupAdminHandlers(Handlers):
         except StreamkeepError as error:
             return wire.ListGroupsResponse(error_code=group_error(error))
         states, types = _lowered(request.states_filter), _lowered(request.types_filter)
-        if types and CLASSIC_TYPE not in types:
-            return wire.ListGroupsResponse()
+        groups = [each for each in groups if not types or each.group_type in types]
         return wire.ListGroupsResponse(
             groups=[each for each in groups if not states or each.group_state.lower() in states]
         )
@@ -430,6 +422,17 @@ async def _delete(name: str, call: Call) -> ErrorCode:
     except StreamkeepError as error:
         return group_error(error)
     return ErrorCode.NONE
+
+
+def _list_group(group: Group, version: int) -> wire.ListedGroup:
+    """Return a group's entry for ListGroups. Clients before version 5 know only the classic states."""
+    is_consumer = version >= 5 and is_consumer_group(group)
+    return wire.ListedGroup(
+        group_id=group.name,
+        protocol_type=group.record.protocol_type,
+        group_state=(CONSUMER_STATES if is_consumer else _STATES)[state_of(group)],
+        group_type="consumer" if is_consumer else "classic",
+    )
 
 
 def _lowered(names: Sequence[str]) -> set[str]:

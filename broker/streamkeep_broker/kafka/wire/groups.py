@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from streamkeep_broker.kafka.wire.metadata import NO_OPERATIONS
-from streamkeep_broker.kafka.wire.schema import Api, Int8, Int16, Int32, Uuid, field, message
+from streamkeep_broker.kafka.wire.schema import Api, Int8, Int16, Int32, field, message
 from streamkeep_common.limits import MIB
 
 GROUP_KEY: Final = 0
@@ -305,51 +305,4 @@ DELETE_GROUPS: Final = Api(
     flexible_since=2,
     request=DeleteGroupsRequest,
     response=DeleteGroupsResponse,
-)
-
-
-@message
-class TopicIdPartitions:
-    topic_id: Uuid
-    partitions: Sequence[Int32]
-
-
-@message
-class ConsumerGroupHeartbeatRequest:
-    group_id: str
-    member_id: str
-    member_epoch: Int32
-    instance_id: str | None = None
-    rack_id: str | None = None
-    rebalance_timeout_ms: Int32 = -1
-    subscribed_topic_names: Sequence[str] | None = None
-    subscribed_topic_regex: str | None = field(since=1, default=None)
-    server_assignor: str | None = None
-    topic_partitions: Sequence[TopicIdPartitions] | None = None
-
-
-@message
-class ConsumerGroupAssignment:
-    topic_partitions: Sequence[TopicIdPartitions]
-
-
-@message
-class ConsumerGroupHeartbeatResponse:
-    throttle_time_ms: Int32 = 0
-    error_code: Int16 = 0
-    error_message: str | None = None
-    member_id: str | None = None
-    member_epoch: Int32 = 0
-    heartbeat_interval_ms: Int32 = 0
-    assignment: ConsumerGroupAssignment | None = None
-
-
-CONSUMER_GROUP_HEARTBEAT: Final = Api(
-    key=68,
-    name="ConsumerGroupHeartbeat",
-    min_version=0,
-    max_version=1,
-    flexible_since=0,
-    request=ConsumerGroupHeartbeatRequest,
-    response=ConsumerGroupHeartbeatResponse,
 )

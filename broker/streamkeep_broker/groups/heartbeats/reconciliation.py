@@ -1,0 +1,115 @@
+"""Decides which assignment a KIP-848 client is sent, and when its revoked partitions are free. Pure.
+
+A client reports its partitions only after it has applied an assignment, or when it repeats all fields after a
+failed request. While it applies one assignment, it therefore still reports the previous one. If several were
+outstanding, a report could omit a partition that the client is just starting to read. So the client is sent
+one assignment at a time, and the next only after it has acknowledged that one by reporting the same
+partitions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from streamkeep_broker.groups.group import Member, Partition
+
+REPORT_REQUEST_INTERVAL_S = 3.0
+
+
+class Reconciliation:
+    """Tracks the latest assignment that was sent to one KIP-848 client, and whether the client applied it.
+
+    A new instance describes a client that has just joined and owns nothing.
+    """
+
+    def __init__(self) -> None:
+        self.epoch = 0
+        """The member epoch of the latest assignment that was sent."""
+        self.partitions: frozenset[Partition] = frozenset()
+        """The partitions of the latest assignment that was sent."""
+        self.client_epoch = 0
+        """The highest member epoch that the client is known to have received."""
+        self._reported: frozenset[Partition] | None = frozenset()
+        """The partitions that the client last said it owns, or None if they are unknown."""
+        self._is_acknowledged = True
+        self._report_due_s: float | None = None
+        """When to ask for a report, if the client may already have sent its last one."""
+        self._blocking_since_s: float | None = None
+
+    @property
+    def is_acknowledged(self) -> bool:
+        """Whether the client has applied the latest assignment that it was sent."""
+        return self._is_acknowledged
+
+    def resume(self, member: Member, epoch: int, now_s: float) -> None:
+        """Continue with a client that got its last assignment, in `epoch`, from an earlier host of the group.
+
+        That assignment is not stored, so the client is sent every partition that it may have contained.
+        """
+        if epoch == member.epoch:
+            self.partitions = frozenset(member.readable)
+        else:
+            self.partitions = frozenset(each for each, since in member.held.items() if since <= epoch)
+        self.epoch = self.client_epoch = epoch
+        self.forget_report(now_s)
+
+    def forget_report(self, now_s: float) -> None:
+        """Require a new report before the client counts as having applied its assignment."""
+        self._reported, self._is_acknowledged, self._report_due_s = None, False, now_s
+
+    def report(self, epoch: int, owned: frozenset[Partition] | None, now_s: float) -> None:
+        """Take in a heartbeat's member epoch and owned partitions, which are None if they have not changed.
+
+        A report from an earlier epoch is ignored, because the client had not seen the latest assignment.
+        """
+        self.client_epoch = max(self.client_epoch, epoch)
+        if owned is not None and epoch == self.epoch and not self._is_acknowledged:
+            self._reported = owned
+            if self._report_due_s is not None:
+                self._report_due_s = now_s + REPORT_REQUEST_INTERVAL_S
+
+    def check_acknowledged(self, subscribed: Container[bytes], existing: Container[bytes]) -> None:
+        """Mark the latest assignment as applied if the client's last report matches it.
+
+        Both arguments contain topic ids. A client cannot look up the name of a topic that was deleted or that
+        it no longer subscribes to, so it is not expected to take such a topic's partitions.
+        """
+        if self._reported is None:
+            return
+        to_take, to_release = self.partitions - self._reported, self._reported - self.partitions
+        if any(each[0] in subscribed for each in to_take) or any(each[0] in existing for each in to_release):
+            return
+        self._reported, self._is_acknowledged = self.partitions, True
+        self._report_due_s = self._blocking_since_s = None
+
+    def released(self, member: Member) -> list[Partition]:
+        """Return the revoked partitions that the client neither owns nor will take."""
+        if not self._is_acknowledged:
+            return []
+        return [each for each in member.releasing if each not in self.partitions]
+
+    def advance(self, member: Member) -> bool:
+        """Move on to the member's current assignment, unless the client has yet to apply the previous one.
+
+        Returns whether the assignment or its epoch has changed.
+        """
+        partitions = frozenset(member.readable)
+        if not self._is_acknowledged or (member.epoch, partitions) == (self.epoch, self.partitions):
+            return False
+        self._is_acknowledged = partitions == self.partitions
+        self.epoch, self.partitions = member.epoch, partitions
+        return True
+
+    def needs_report(self, member: Member, now_s: float) -> bool:
+        """Return whether the client must be asked for its partitions before its assignment can change."""
+        is_current = member.epoch == self.epoch and member.held.keys() == self.partitions
+        return self._report_due_s is not None and now_s >= self._report_due_s and not is_current
+
+    def is_overdue(self, member: Member, now_s: float) -> bool:
+        """Return whether the client has kept revoked partitions for longer than its rebalance timeout."""
+        if self._is_acknowledged or not member.releasing:
+            self._blocking_since_s = None
+            return False
+        if self._blocking_since_s is None:
+            self._blocking_since_s = now_s
+        return (now_s - self._blocking_since_s) * 1_000 > member.about.max_processing_ms
