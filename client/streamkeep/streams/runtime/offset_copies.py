@@ -33,8 +33,8 @@ class _Copy(msgspec.Struct):
 
 
 class OffsetCopies:
-    """Reads and writes backup copies of the group's committed offsets. Each copy records its topic's origin id,
-    so it is valid for a mirror of that topic, but is ignored if the topic was deleted and recreated."""
+    """Reads and writes backup copies of the group's committed offsets. Each copy records its topic's origin
+    id, so it is valid for a mirror of that topic, but is ignored if the topic was deleted and recreated."""
 
     def __init__(self, client: Client, app: str) -> None:
         self._client = client
