@@ -173,9 +173,15 @@ def verify_batch(batch: RecordBatch, payload: bytes) -> None:
 
     Raises the same errors as `unpack_header` and `verify_records`.
     """
+    verified_header(batch, payload)
+
+
+def verified_header(batch: RecordBatch, payload: bytes) -> FrameHeader:
+    """Verify a batch from a log as `verify_batch` does, and return its header."""
     header = _header_of(batch, len(payload))
     _verify_header(header)
     verify_records(header, payload)
+    return header
 
 
 def _header_of(batch: RecordBatch, records_bytes: int) -> FrameHeader:

@@ -16,11 +16,10 @@ from weakref import WeakSet
 from streamkeep.connect.errors import Refused, Unavailable
 from streamkeep.connect.policy import Policy
 from streamkeep.connect.settings.quoting import quoted
-from streamkeep_common.limits import MIB
+from streamkeep.references import REFERENCE, check_kind, read_file, read_variable
 
 HIDDEN = "[hidden]"
 
-_REFERENCE = re.compile(r"\$(\$?)\{(\w+):([^}]*)\}")
 _PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@|password\s*=\s*(?:'((?:\\.|[^'\\])+)'|([^\s&;]+))", re.I)
 _UNQUOTED_PASSWORD = re.compile(r"\s*[\w+.:-]+://[^/:\s]*:(?!\d+[/?])(.+)@([^/?:]*)")
 _PASSWORD_PARAMETER = re.compile(r"password\s*=\s*(.{1,256}?)(?=[\s&;]\w+\s*=|$)", re.I | re.M)
@@ -63,12 +62,12 @@ class Secrets:
         """Resolve the references in one string. A password in a URL or connection string is quoted, so that
         no part of it is mistaken for a host."""
         resolved, position = "", 0
-        for reference in _REFERENCE.finditer(text):
+        for reference in REFERENCE.finditer(text):
             resolved += text[position : reference.start()]
             position = reference.end()
             value = self._look_up(reference)
             if not reference[1]:
-                value = quoted(value, resolved, _REFERENCE.sub("_", text[position:]))
+                value = quoted(value, resolved, REFERENCE.sub("_", text[position:]))
                 self.add(value)
             resolved += value
         return resolved + text[position:]
@@ -77,39 +76,30 @@ class Secrets:
         escape, kind, name = reference.groups()
         if escape:
             return reference[0][1:]
-        if kind not in ("env", "file"):
-            raise Refused(f"unknown reference ${{{kind}:...}}; use ${{env:NAME}} or ${{file:PATH}}")
-        value = self._variable(name) if kind == "env" else self._file(name)
+        try:
+            check_kind(kind)
+            value = self._read(kind, name)
+        except FileNotFoundError as error:
+            raise Unavailable(str(error)) from None
+        except ValueError as error:
+            raise Refused(str(error)) from None
         self.add(value)
         return value
 
-    def _variable(self, name: str) -> str:
+    def _read(self, kind: str, name: str) -> str:
+        if kind == "file":
+            return read_file(self._policy.checked_file(name), name)
         self._policy.check_env(name)
-        if name not in os.environ:
-            raise Refused(f"the environment variable {name} is not set")
-        return os.environ[name]
-
-    def _file(self, name: str) -> str:
-        path = self._policy.checked_file(name)
-        if not path.is_file():
-            raise Unavailable(f"the secret file {name} does not exist or is not a regular file")
-        with path.open("rb") as file:
-            content = file.read(MIB + 1)
-        if len(content) > MIB:
-            raise Refused(f"the secret file {name} is larger than 1 MiB")
-        try:
-            return content.decode().rstrip("\r\n")
-        except UnicodeDecodeError:
-            raise Refused(f"the secret file {name} is not UTF-8") from None
+        return read_variable(name)
 
 
 def has_reference(value: object) -> bool:
-    return any(not found[1] for text in strings_in(value) for found in _REFERENCE.finditer(text))
+    return any(not found[1] for text in strings_in(value) for found in REFERENCE.finditer(text))
 
 
 def has_literal_password(value: object) -> bool:
     """Return whether `value` contains a URL or connection string whose password is not a reference."""
-    texts = (_REFERENCE.sub("\0", text) for text in strings_in(value))
+    texts = (REFERENCE.sub("\0", text) for text in strings_in(value))
     return any("\0" not in password for text in texts for password in passwords_in(text))
 
 

@@ -1,0 +1,1 @@
+"""`streamctl mirror`: links that copy topics to another cluster."""

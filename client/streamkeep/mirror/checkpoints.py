@@ -1,0 +1,159 @@
+"""Decides how a mirror partition follows its source, from the partition's checkpoint. Pure.
+
+A checkpoint (MirrorCheckpoint in mirror_state.proto) has the source's leader epochs, which the mirror's own
+frames have lost. Functions return a new checkpoint rather than change the one that they are given.
+"""
+
+from __future__ import annotations
+
+from base64 import b64decode, b64encode
+from collections.abc import Iterable
+
+from google.protobuf.message import DecodeError
+
+from streamkeep.mirror.frames import Chunk
+from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART, MirrorCut, MirrorRecord
+from streamkeep_proto.v1.mirror_state_pb2 import CopyStart, EpochSeed, MirrorCheckpoint, SourceEpoch
+
+MAX_EPOCHS = 100
+MAX_ERROR_BYTES = 500
+"""These two limits keep a checkpoint within the 4,096 bytes of an offset's metadata."""
+
+UNKNOWN_EPOCH = 0
+
+
+def encode(checkpoint: MirrorCheckpoint) -> str:
+    """Return the checkpoint as the metadata of a committed offset."""
+    return b64encode(checkpoint.SerializeToString()).decode()
+
+
+def decode(metadata: str) -> MirrorCheckpoint:
+    """Return the checkpoint in an offset's metadata, or an empty checkpoint if the metadata is not one."""
+    try:
+        return MirrorCheckpoint.FromString(b64decode(metadata, validate=True))
+    except (ValueError, DecodeError):
+        return MirrorCheckpoint()
+
+
+def epoch_at(checkpoint: MirrorCheckpoint, offset: int) -> int:
+    """Return the source's leader epoch of the record at `offset`, or 0 if it is unknown."""
+    runs = reversed(checkpoint.epochs)
+    return next((each.epoch for each in runs if each.start_offset <= offset), UNKNOWN_EPOCH)
+
+
+def has_records(checkpoint: MirrorCheckpoint) -> bool:
+    """Return whether any frames have been copied, as opposed to offsets skipped."""
+    return any(each.epoch != UNKNOWN_EPOCH for each in checkpoint.epochs)
+
+
+def seeded(checkpoint: MirrorCheckpoint, seed: EpochSeed, partition: int) -> MirrorCheckpoint:
+    """Return the checkpoint, or a new one from the seed if the topic has become a mirror again since."""
+    if seed.mirror_version <= checkpoint.seed_version:
+        return checkpoint
+    epochs = seed.partitions[partition : partition + 1]
+    return MirrorCheckpoint(epochs=epochs, seed_version=seed.mirror_version)
+
+
+def ending_at(checkpoint: MirrorCheckpoint, end_offset: int) -> MirrorCheckpoint:
+    """Drop the epochs that begin at or after the mirror's end, since their frames were never appended."""
+    return with_epochs(checkpoint, (each for each in checkpoint.epochs if each.start_offset < end_offset))
+
+
+def with_epochs(checkpoint: MirrorCheckpoint, epochs: Iterable[SourceEpoch]) -> MirrorCheckpoint:
+    """Return the checkpoint with these epochs instead of its own."""
+    changed = _copy(checkpoint)
+    del changed.epochs[:]
+    changed.epochs.extend(list(epochs)[-MAX_EPOCHS:])
+    return changed
+
+
+def with_error(checkpoint: MirrorCheckpoint, error: str) -> MirrorCheckpoint:
+    """Return the checkpoint with the reason why the partition is not being copied, or "" if it is."""
+    changed = _copy(checkpoint)
+    changed.error = error.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
+    return changed
+
+
+def before_append(
+    checkpoint: MirrorCheckpoint, chunk: Chunk, end_offset: int, *, compacted_end: int, start: CopyStart
+) -> MirrorCheckpoint:
+    """Return the checkpoint to commit before the chunk is appended to a mirror that ends at `end_offset`.
+
+    `compacted_end` is how far the source was compacted after the chunk was fetched, and `start` describes the
+    source before the fetch began. If nothing changes, the result is the same object.
+    """
+    epochs = []
+    if chunk.base_offset > end_offset:
+        epochs.append(SourceEpoch(epoch=UNKNOWN_EPOCH, start_offset=end_offset))
+    if chunk.frames and (epochs or epoch_at(checkpoint, end_offset) != chunk.epoch):
+        epochs.append(SourceEpoch(epoch=chunk.epoch, start_offset=max(chunk.base_offset, end_offset)))
+    if not epochs and compacted_end <= checkpoint.compacted_end:
+        return checkpoint
+    changed = with_epochs(checkpoint, [*checkpoint.epochs, *epochs])
+    changed.compacted_end = max(checkpoint.compacted_end, compacted_end)
+    if not has_records(checkpoint):
+        changed.copy_start.CopyFrom(start)
+    elif (lost := chunk.base_offset - max(end_offset, checkpoint.intact_from)) > 0:
+        changed.holes += 1
+        changed.lost_offsets += lost
+    if chunk.base_offset > end_offset:
+        changed.intact_from = max(checkpoint.intact_from, chunk.base_offset)
+    return changed
+
+
+def may_have_missed_tombstones(checkpoint: MirrorCheckpoint, now: CopyStart, retention_ms: int) -> bool:
+    """Return whether the mirror may hold a record whose tombstone or marker the source has since dropped.
+
+    Call this when a fetched frame lacks tombstones, with the current state of the source. A replica drops a
+    tombstone `retention_ms` after it has removed the records that the tombstone deletes. A copy is therefore
+    safe if it came from one leader, and was faster than that or saw no compaction.
+    """
+    if not has_records(checkpoint):
+        return False
+    start = checkpoint.copy_start
+    is_recent = 0 <= now.time_ms - start.time_ms < retention_ms
+    return now.leader_epoch != start.leader_epoch or not (
+        is_recent or now.compacted_end == start.compacted_end
+    )
+
+
+def common_end(checkpoint: MirrorCheckpoint, end_offset: int, source_epoch: int, source_end: int) -> int:
+    """Return the offset at which a mirror that ends at `end_offset` may first differ from its source.
+
+    `source_epoch` is the source's greatest epoch up to that of the mirror's last record, and `source_end` is
+    where it ends in the source's log. The logs may differ even earlier; the next fetch then detects that.
+    """
+    later = [each.start_offset for each in checkpoint.epochs if each.epoch > source_epoch]
+    return min(end_offset, source_end, *(later if source_epoch != UNKNOWN_EPOCH else ()))
+
+
+def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
+    """Return the checkpoint that announces a cut."""
+    changed = _copy(checkpoint)
+    changed.pending_cut.CopyFrom(cut)
+    changed.cuts += has_records(checkpoint)
+    return changed
+
+
+def is_applied(cut: MirrorCut, mirror: MirrorRecord) -> bool:
+    """Return whether the mirror topic has a cut of the same partition that was made after `cut` was
+    announced."""
+    return any(
+        each.partition == cut.partition and each.leader_epoch > cut.leader_epoch for each in mirror.cuts
+    )
+
+
+def after_cut(checkpoint: MirrorCheckpoint, end_offset: int, *, is_empty: bool) -> MirrorCheckpoint:
+    """Return the checkpoint once its pending cut has left the mirror with this end offset."""
+    is_restart = is_empty or checkpoint.pending_cut.kind == CUT_RESTART
+    changed = with_epochs(checkpoint, ()) if is_restart else ending_at(checkpoint, end_offset)
+    changed.ClearField("pending_cut")
+    changed.intact_from = end_offset if is_restart else min(checkpoint.intact_from, end_offset)
+    changed.compacted_end = 0 if is_restart else checkpoint.compacted_end
+    return changed
+
+
+def _copy(checkpoint: MirrorCheckpoint) -> MirrorCheckpoint:
+    copy = MirrorCheckpoint()
+    copy.CopyFrom(checkpoint)
+    return copy

@@ -1,0 +1,140 @@
+"""A Streamkeep cluster as the source of a mirror link."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.mirror.catalog import Catalog
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.fetching import FrameFetcher
+from streamkeep.mirror.source import Reader, SourceCluster, SourcePartition, SourceTopic
+from streamkeep.routing import Asked, ask_leaders
+from streamkeep_common.errors import (
+    StreamkeepError,
+    UnavailableError,
+    UnknownGroupError,
+    raise_if_error,
+)
+from streamkeep_common.image.access import Acl
+from streamkeep_common.methods import LIST_OFFSETS, TAKE_RESTORE_POINT
+from streamkeep_proto.v1.broker_pb2 import (
+    COMPACTED_END,
+    EARLIEST,
+    EPOCH_END,
+    READ_UNCOMMITTED,
+    ListedOffset,
+    ListOffsetsRequest,
+    OffsetPosition,
+)
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePointRequest
+
+POINT_TIMEOUT_S = 10.0
+LOOKUP_TIMEOUT_S = 5.0
+
+
+class ClusterSource:
+    """Implements `Source` with a client of a Streamkeep cluster. Closing it leaves the client open."""
+
+    def __init__(self, client: Client, config: LinkConfig) -> None:
+        self._client = client
+        self._admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+        self._config = config
+        self._catalog = Catalog(client, lambda each: config.selects_topic(each.name))
+        self._fetcher = FrameFetcher(client)
+        self._point_broker = ""
+
+    async def describe(self) -> SourceCluster:
+        cluster_id, topics = await self._catalog.read()
+        return SourceCluster(cluster_id, {name: _source_topic(each) for name, each in topics.items()})
+
+    async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
+        request = TakeRestorePointRequest(
+            topic_ids=[each.topic_id for each in topics], groups=self._config.groups
+        )
+        address, self._point_broker = self._point_broker or await self._any_broker(), ""
+        response = await self._client.call_broker(
+            address, TAKE_RESTORE_POINT, request, timeout_s=POINT_TIMEOUT_S
+        )
+        raise_if_error(response.error)
+        self._point_broker = address
+        return response.point
+
+    async def active_groups(self, groups: Collection[str]) -> list[str]:
+        active = []
+        for name, group in (await self._admin.describe_groups(groups)).items():
+            if isinstance(group, StreamkeepError):
+                if not isinstance(group, UnknownGroupError):
+                    raise group
+            elif group.members:
+                active.append(name)
+        return active
+
+    async def list_acls(self) -> list[Acl]:
+        return await self._admin.list_acls()
+
+    async def read(
+        self, partition: SourcePartition, offset: int, *, last_epoch: int, wake: Callable[[], None]
+    ) -> Reader:
+        return await self._fetcher.read(
+            partition.topic_partition, partition.topic_id, offset, last_epoch=last_epoch, wake=wake
+        )
+
+    async def log_start(self, partition: SourcePartition) -> int:
+        _, listed = await self._look_up(partition, EARLIEST)
+        return listed.offset
+
+    async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:
+        _, listed = await self._look_up(partition, EPOCH_END, epoch)
+        return listed.leader_epoch, listed.offset
+
+    async def compacted_end(self, partition: SourcePartition) -> tuple[int, int]:
+        leader_epoch, listed = await self._look_up(partition, COMPACTED_END)
+        return leader_epoch, listed.offset
+
+    async def aclose(self) -> None:
+        await self._fetcher.aclose()
+
+    async def _any_broker(self) -> str:
+        brokers = (await self._admin.describe_cluster()).brokers
+        if not (live := [each.address for each in brokers if not each.fenced]):
+            raise UnavailableError("the source cluster has no live broker")
+        return self._client.rng.choice(live)
+
+    async def _look_up(
+        self, partition: SourcePartition, position: OffsetPosition.ValueType, epoch: int = 0
+    ) -> tuple[int, ListedOffset]:
+        """Ask the partition's leader for an offset. Returns that leader's epoch and its answer."""
+        request = ListOffsetsRequest(isolation=READ_UNCOMMITTED)
+        item = request.partitions.add(
+            topic_id=partition.topic_id,
+            partition=partition.topic_partition.partition,
+            position=position,
+            epoch=epoch,
+        )
+
+        async def ask(address: str, asked: list[Asked[None]], call_s: float) -> Sequence[ListedOffset]:
+            item.leader_epoch = asked[0].leader_epoch
+            return (await self._client.call_broker(address, LIST_OFFSETS, request, timeout_s=call_s)).offsets
+
+        questions = {partition.topic_partition: None}
+        (listed,) = (await ask_leaders(self._client, questions, ask, timeout_s=LOOKUP_TIMEOUT_S)).values()
+        if isinstance(listed, StreamkeepError):
+            raise listed
+        return item.leader_epoch, listed
+
+
+def _source_topic(topic: TopicInfo) -> SourceTopic:
+    mirror = topic.mirror
+    return SourceTopic(
+        topic.name,
+        topic.topic_id,
+        mirror.origin_id or topic.topic_id,
+        len(topic.partitions),
+        {each.name: each.value for each in topic.settings if not each.is_default},
+        is_writable=mirror.state == TOPIC_WRITABLE,
+        mirror_of=mirror.link if mirror.state in (TOPIC_MIRROR, TOPIC_PROMOTING) else "",
+    )

@@ -1,0 +1,254 @@
+"""The link file: which topics and groups a mirror link copies, and between which two clusters."""
+
+from __future__ import annotations
+
+import os
+import re
+import tomllib
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field, replace
+from difflib import get_close_matches
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Any, Final
+
+from streamkeep.client import Client, parse_bootstrap
+from streamkeep.references import resolve_references
+from streamkeep.security import CREDENTIAL_OPTIONS, TLS_OPTIONS, ClientSecurity
+from streamkeep_common.limits import MAX_GROUP_NAME, MIB
+from streamkeep_common.text_files import text_of
+
+STATE_PREFIX: Final = "__mirror."
+"""Followed by a link's name, this names the link's state topic, consumer group and transactional id."""
+
+DIVERGED_SUFFIX: Final = ".diverged"
+"""Appended to a topic's name, this names the topic that keeps the records that were cut from its log."""
+
+DRILL_PREFIX: Final = "__drill."
+"""The prefix of a drill's scratch topics and groups. Wildcards do not match them."""
+
+KAFKA_SCHEME: Final = "kafka://"
+
+_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_-]{0,99}")
+_TOPIC_PATTERN = re.compile(r"[a-zA-Z0-9._*-]{1,249}")
+_MAX_PATTERNS = 1_000
+_PATTERN_LISTS = ("topics", "exclude_topics", "groups", "exclude_groups")
+_KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls")
+_SECURITY_KEYS = ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)
+
+
+class LinkFileError(ValueError):
+    """A link file or a link's settings are invalid. The message names the setting."""
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """One cluster of a mirror link.
+
+    `bootstrap` lists Streamkeep coordinators as "host:port,host:port", or Apache Kafka brokers as
+    "kafka://host:port,host:port". `security` applies to Streamkeep, and `kafka` holds librdkafka properties
+    such as "security.protocol". `context` is the name of the streamctl context that the values came from.
+    """
+
+    bootstrap: str
+    security: ClientSecurity = field(default_factory=ClientSecurity, repr=False)
+    kafka: Mapping[str, str] = field(default_factory=dict, repr=False)
+    context: str = ""
+
+    def __post_init__(self) -> None:
+        if "@" in self.bootstrap:
+            raise LinkFileError("an address cannot contain credentials")
+        parse_bootstrap(self.bootstrap.removeprefix(KAFKA_SCHEME))
+
+    def __str__(self) -> str:
+        return self.context or self.bootstrap
+
+    @property
+    def is_kafka(self) -> bool:
+        """Whether the cluster is reached through Kafka's protocol."""
+        return self.bootstrap.startswith(KAFKA_SCHEME)
+
+    def client(self, **options: Any) -> Client:
+        """Return a new client of this Streamkeep cluster. `options` are passed to `Client`."""
+        if self.is_kafka:
+            raise LinkFileError(f"{self.bootstrap} is a Kafka cluster, but this needs a Streamkeep cluster")
+        return Client(self.bootstrap, tls=self.security.tls, credentials=self.security.credentials, **options)
+
+
+FindContext = Callable[[str], tuple[str, Mapping[str, str]]]
+"""Returns the bootstrap addresses and the TLS and credential options of a streamctl context, given its name.
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LinkConfig:
+    """The settings of a mirror link, which docs/reference/link-file.md describes.
+
+    In the lists of topics and groups, `*` stands for any run of characters. Raises LinkFileError if a setting
+    is invalid.
+    """
+
+    name: str
+    source: Endpoint
+    destination: Endpoint
+    topics: tuple[str, ...]
+    exclude_topics: tuple[str, ...] = ()
+    groups: tuple[str, ...] = ("*",)
+    exclude_groups: tuple[str, ...] = ()
+    acls: bool = False
+
+    def __post_init__(self) -> None:
+        check_link_name(self.name)
+        for key in _PATTERN_LISTS:
+            _check_patterns(key, getattr(self, key))
+        if not self.topics:
+            raise LinkFileError('`topics` is empty: list the topics to copy, or use ["*"] for all')
+        if not isinstance(self.acls, bool):
+            raise LinkFileError("`acls` must be true or false")
+        if self.destination.is_kafka:
+            raise LinkFileError("a link cannot copy to Kafka: the destination must be a Streamkeep cluster")
+        if self.acls and self.source.is_kafka:
+            raise LinkFileError("`acls` cannot be copied from Kafka: add them with `streamctl acl add`")
+
+    @classmethod
+    def load(cls, path: str | os.PathLike[str], find_context: FindContext | None = None) -> LinkConfig:
+        """Read a link file and resolve its ${env:NAME} and ${file:PATH} references. Raises LinkFileError.
+
+        Without `find_context`, the file must give addresses rather than the names of streamctl contexts.
+        """
+        try:
+            with Path(path).open("rb") as file:
+                content = file.read(MIB + 1)
+            if len(content) > MIB:
+                raise LinkFileError("a link file must not be larger than 1 MiB")
+            return _config_of(tomllib.loads(text_of(content)), find_context)
+        except OSError as error:
+            raise LinkFileError(f"cannot read {path}: {error.strerror or error}") from None
+        except (ValueError, RecursionError) as error:
+            raise LinkFileError(f"{path}: {error}") from None
+
+    def reversed(self) -> LinkConfig:
+        """Return the same link with source and destination exchanged, as it runs after a switchover."""
+        return replace(self, source=self.destination, destination=self.source)
+
+    def selects_topic(self, topic: str) -> bool:
+        """Return whether the link copies this topic. Links' state topics and `.diverged` topics belong to one
+        cluster, and are never copied."""
+        is_local = topic.startswith(STATE_PREFIX) or topic.endswith(DIVERGED_SUFFIX)
+        return not is_local and _matches(topic, self.topics) and not _matches(topic, self.exclude_topics)
+
+    def selects_group(self, group: str) -> bool:
+        """Return whether the link copies this group's offsets. Links' own groups are never copied."""
+        is_local = group.startswith(STATE_PREFIX)
+        return not is_local and _matches(group, self.groups) and not _matches(group, self.exclude_groups)
+
+
+def check_link_name(name: object) -> None:
+    """Raise LinkFileError unless `name` is a valid name for a link."""
+    if not isinstance(name, str) or not _NAME.fullmatch(name):
+        raise LinkFileError(
+            f"a link's name must be 1 to 100 letters, digits, '-' or '_', and start with a letter or digit, "
+            f"not {name!r:.120}"
+        )
+
+
+def _matches(name: str, patterns: Collection[str]) -> bool:
+    """Return whether a pattern matches the whole name. Only `*` is special."""
+    if name.startswith(DRILL_PREFIX):
+        return name in patterns
+    return any(fnmatchcase(name, each.replace("[", "[[]").replace("?", "[?]")) for each in patterns)
+
+
+def _check_patterns(key: str, patterns: object) -> None:
+    if not isinstance(patterns, tuple | list) or not all(isinstance(each, str) for each in patterns):
+        raise LinkFileError(f'`{key}` must be a list of names or patterns, such as ["orders", "shop.*"]')
+    if len(patterns) > _MAX_PATTERNS:
+        raise LinkFileError(f"`{key}` has {len(patterns)} entries, and the limit is {_MAX_PATTERNS}")
+    for each in patterns:
+        if each == ".*":
+            raise LinkFileError(f'`{key}` does not take regular expressions: use "*" to match every name')
+        is_name = 0 < len(each) <= MAX_GROUP_NAME and each.isprintable()
+        if not is_name or (key.endswith("topics") and not _TOPIC_PATTERN.fullmatch(each)):
+            raise LinkFileError(f"{each!r:.120} in `{key}` is not a valid name; the only wildcard is `*`")
+
+
+def _config_of(data: dict[str, Any], find_context: FindContext | None) -> LinkConfig:
+    _check_keys(data, _KEYS, "")
+    for key in ("name", "source", "destination", "topics"):
+        if key not in data:
+            raise LinkFileError(f"`{key}` is missing")
+    settings = {key: tuple(value) if isinstance(value, list) else value for key, value in data.items()}
+    for side in ("source", "destination"):
+        try:
+            settings[side] = _endpoint_of(data[side], find_context)
+        except (ValueError, OSError) as error:
+            raise LinkFileError(f"`{side}`: {error}") from None
+    return LinkConfig(**settings)  # type: ignore[arg-type]  # LinkConfig checks the types
+
+
+def _check_keys(table: Mapping[str, object], known: Collection[str], fallback: str) -> None:
+    for key in table:
+        if key not in known:
+            near = get_close_matches(key, known, n=1)
+            hint = f"did you mean `{near[0]}`?" if near else f"the settings are {', '.join(known)}"
+            raise LinkFileError(f"`{key}` is not a setting; {fallback if key in _KEYS else hint}")
+
+
+def _endpoint_of(given: object, find_context: FindContext | None) -> Endpoint:
+    """Build an endpoint from a context's name, an address or a table."""
+    if isinstance(given, str):
+        given = {"bootstrap" if ":" in resolve_references(given) else "context": given}
+    if not isinstance(given, dict):
+        raise LinkFileError("expected the name of a context, an address or a table")
+    _check_keys(given, ("context", "bootstrap", *_SECURITY_KEYS, "kafka"), "move it above the first table")
+    options = {key: _text(key, value) for key, value in given.items() if key != "kafka"}
+    if ("context" in options) == ("bootstrap" in options):
+        raise LinkFileError("give either `context` or `bootstrap`")
+    context, bootstrap = options.pop("context", ""), options.pop("bootstrap", "")
+    if "context" in given:
+        bootstrap, options = _with_context(context, options, find_context)
+    if bootstrap.startswith(KAFKA_SCHEME):
+        if options:
+            raise LinkFileError(f"`{next(iter(options))}` does not apply to Kafka: use the table `kafka`")
+        return Endpoint(bootstrap, kafka=_kafka_properties(given.get("kafka", {})))
+    if "kafka" in given:
+        raise LinkFileError(f"the table `kafka` needs an address that starts with {KAFKA_SCHEME}")
+    if options.get("tls", "true") != "true":
+        raise LinkFileError("`tls` must be true, or left out")
+    return Endpoint(bootstrap, ClientSecurity.from_options(options), context=context)
+
+
+def _with_context(
+    context: str, options: dict[str, str], find_context: FindContext | None
+) -> tuple[str, dict[str, str]]:
+    """Return a context's addresses, and its security options overridden by those of the link file."""
+    if find_context is None:
+        raise LinkFileError(f"'{context}' is not host:port, and only streamctl can look up contexts")
+    bootstrap, stored = find_context(context)
+    replaced: Collection[str] = ()
+    if options.keys() & {"user", "token", "token_file"}:
+        replaced = CREDENTIAL_OPTIONS
+    elif options.keys() & {"password", "password_file"}:
+        replaced = ("password", "password_file")
+    return bootstrap, {key: value for key, value in stored.items() if key not in replaced} | options
+
+
+def _kafka_properties(table: object, prefix: str = "") -> dict[str, str]:
+    """Return librdkafka properties by name. TOML reads an unquoted dotted name as nested tables."""
+    if not isinstance(table, dict):
+        raise LinkFileError("`kafka` must be a table of librdkafka properties")
+    properties = {}
+    for key, value in table.items():
+        if isinstance(value, dict):
+            properties |= _kafka_properties(value, f"{prefix}{key}.")
+        else:
+            properties[prefix + key] = _text(prefix + key, str(value) if type(value) is int else value)
+    return properties
+
+
+def _text(key: str, value: object) -> str:
+    if isinstance(value, bool):
+        return str(value).lower()
+    if not isinstance(value, str):
+        raise LinkFileError(f"`{key}` must be a string")
+    return resolve_references(value)

@@ -1,0 +1,193 @@
+"""Fetches the frames of Streamkeep partitions as they are stored, including uncommitted ones and markers.
+
+A frame uses its partition's flow-control credit until the reader releases it. All readers share one memory
+budget, and the streams stop receiving while it is used up, whether or not the brokers respect their credit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing, closing
+
+from streamkeep.client import Client
+from streamkeep.mirror.frames import Chunk, chunks_of
+from streamkeep.mirror.streams import SharedStream, StreamPool, Subscription
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto
+from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.methods import FETCH
+from streamkeep_common.records import FrameHeader
+from streamkeep_common.tasks import AutoResetEvent
+from streamkeep_proto.v1.broker_pb2 import READ_UNCOMMITTED, FetchedPartition, FetchRequest, FetchResponse
+
+BUDGET_BYTES = 256 * MIB
+MAX_WINDOW_BYTES = 32 * MIB
+MIN_WINDOW_BYTES = 64 * KIB
+STREAMS_PER_BROKER = 4
+"""Over a long distance, the kernel's send buffer limits the throughput of a single connection."""
+
+
+class FrameFetcher:
+    """Opens readers of a cluster's partitions, which share its streams and at most `budget_bytes` of memory,
+    plus one response per stream."""
+
+    def __init__(self, client: Client, *, budget_bytes: int = BUDGET_BYTES) -> None:
+        self.held_bytes = 0
+        self.reader_count = 0
+        self._budget_bytes = budget_bytes
+        self._has_room = asyncio.Event()
+        self._pool = StreamPool(
+            client, FETCH, self._on_response, streams_per_broker=STREAMS_PER_BROKER, wait_for_room=self._wait
+        )
+
+    @property
+    def window_bytes(self) -> int:
+        """One partition's share of the budget."""
+        share_bytes = self._budget_bytes // max(1, self.reader_count)
+        return max(MIN_WINDOW_BYTES, min(MAX_WINDOW_BYTES, share_bytes))
+
+    async def read(
+        self,
+        topic_partition: TopicPartition,
+        topic_id: bytes,
+        offset: int,
+        *,
+        last_epoch: int = 0,
+        wake: Callable[[], None],
+    ) -> FrameReader:
+        """Start fetching at `offset`. If `last_epoch` is not the epoch of the record before that offset, or 0
+        for unknown, the reader fails with OffsetOutOfRangeError."""
+        reader = FrameReader(self, topic_partition, offset, wake)
+        stream = await self._pool.subscribe(reader, topic_id)
+        self.reader_count += 1
+        reader.credit_bytes = self.window_bytes
+        stream.request().start.add(
+            subscription=reader.number,
+            topic_id=topic_id,
+            partition=topic_partition.partition,
+            offset=offset,
+            leader_epoch=reader.leader_epoch,
+            last_read_epoch=last_epoch,
+            credit_bytes=reader.credit_bytes,
+            isolation=READ_UNCOMMITTED,
+        )
+        return reader
+
+    def hold(self, size_bytes: int) -> None:
+        """Count bytes against the budget, or return them to it if `size_bytes` is negative."""
+        self.held_bytes += size_bytes
+        if self.held_bytes < self._budget_bytes:
+            self._has_room.set()
+
+    async def aclose(self) -> None:
+        """End all fetches. The client stays open."""
+        await self._pool.close()
+
+    async def _wait(self) -> None:
+        while self.held_bytes >= self._budget_bytes:
+            self._has_room.clear()
+            await self._has_room.wait()
+
+    def _on_response(
+        self, stream: SharedStream[FetchRequest, FetchResponse], response: FetchResponse
+    ) -> None:
+        if response.leadership_unconfirmed:
+            self._pool.check_leaders()
+        for fetched in response.partitions:
+            reader = stream.subscriptions.get(fetched.subscription)
+            if isinstance(reader, FrameReader):
+                try:
+                    reader.receive(fetched)
+                except StreamkeepError as error:
+                    reader.fail(error)
+                    self._pool.client.metadata.refresh_soon()
+
+
+class FrameReader(Subscription[FetchRequest, FetchResponse]):
+    """The chunks that have been fetched from one partition. Close it after use."""
+
+    def __init__(
+        self, fetcher: FrameFetcher, topic_partition: TopicPartition, offset: int, wake: Callable[[], None]
+    ) -> None:
+        super().__init__(topic_partition, wake)
+        self.credit_bytes = 0
+        self._fetcher = fetcher
+        self._offset = offset
+        self._chunks: deque[Chunk] = deque()
+        self._held_bytes = 0
+        self._has_frames = self._has_answered = self._is_closed = False
+
+    def take(self) -> list[Chunk]:
+        """Return the chunks that have arrived. Once there are none, raises the error that ended the fetch."""
+        if not self._chunks:
+            self.check()
+        chunks = list(self._chunks)
+        self._chunks.clear()
+        if self.failure is not None:
+            self.wake()
+        return chunks
+
+    def release(self, size_bytes: int) -> None:
+        """Report that the caller no longer holds this many bytes of frames, so that more can be fetched."""
+        if self._is_closed:
+            return
+        self._held_bytes -= size_bytes
+        self._fetcher.hold(-size_bytes)
+        window_bytes = self._fetcher.window_bytes
+        due_bytes = window_bytes - self._held_bytes - self.credit_bytes
+        if self.stream is not None and due_bytes >= window_bytes // 8:
+            self.credit_bytes += due_bytes
+            self.stream.request().credit.add(subscription=self.number, bytes=due_bytes)
+
+    def close(self) -> None:
+        super().close()
+        if not self._is_closed:
+            self._is_closed = True
+            self._chunks.clear()
+            self._fetcher.reader_count -= 1
+            self._fetcher.hold(-self._held_bytes)
+
+    def receive(self, fetched: FetchedPartition) -> None:
+        """Verify and buffer the frames of a response. Raises the response's error, if it has one."""
+        if fetched.error.code:
+            raise from_proto(fetched.error)
+        if fetched.data.batches and self.credit_bytes <= 0:
+            raise InvalidRequestError(f"the broker sent frames of {self.topic_partition} without credit")
+        chunks = chunks_of(fetched.data.batches, self._offset, is_first=not self._has_frames)
+        if chunks:
+            size_bytes = sum(len(each.frames) for each in chunks)
+            self._offset, self._has_frames = chunks[-1].next_offset, True
+            self.credit_bytes -= size_bytes
+            self._held_bytes += size_bytes
+            self._fetcher.hold(size_bytes)
+        elif not self._has_answered and fetched.high_watermark <= self._offset:
+            chunks = [Chunk(self._offset, self._offset)]
+        else:
+            return
+        self._has_answered = True
+        self._chunks += chunks
+        self.wake()
+
+
+async def read_frames(
+    client: Client, topic_partition: TopicPartition, topic_id: bytes, start_offset: int, end_offset: int
+) -> AsyncGenerator[tuple[FrameHeader, bytes], None]:
+    """Yield the header and bytes of each frame that has an offset from `start_offset` to `end_offset` - 1.
+
+    Raises a retriable error if the partition's leader changes; the caller may then continue with a new call.
+    """
+    if start_offset >= end_offset:
+        return
+    woken = AutoResetEvent()
+    async with aclosing(FrameFetcher(client, budget_bytes=8 * MIB)) as fetcher:
+        with closing(await fetcher.read(topic_partition, topic_id, start_offset, wake=woken.set)) as reader:
+            while True:
+                await woken.wait()
+                for chunk in reader.take():
+                    for header, frame in chunk.split():
+                        yield header, frame
+                        if header.next_offset >= end_offset:
+                            return
+                    reader.release(len(chunk.frames))

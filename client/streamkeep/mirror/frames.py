@@ -1,0 +1,94 @@
+"""Verifies the frames that a mirror link receives from its source, and groups them into chunks. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from streamkeep_common.errors import CorruptBatchError, CorruptDataError
+from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_RECORDS_PER_BATCH, MIB
+from streamkeep_common.records import FRAME_HEADER_BYTES, TRANSACTIONAL, FrameHeader, unpack_header
+from streamkeep_common.records.compacted import rest_of_frame
+from streamkeep_common.records.frame import COMPACTED, TOMBSTONES_DROPPED, pack_header, verified_header
+from streamkeep_proto.v1.records_pb2 import RecordBatch
+
+CHUNK_BYTES = MIB
+"""A chunk takes no further frame once it has this size, so every chunk fits into one message."""
+
+
+class Chunk(NamedTuple):
+    """Consecutive frames of one source partition that all have the same leader epoch.
+
+    A chunk without frames says that the source has no records from `base_offset` on.
+    """
+
+    base_offset: int
+    next_offset: int
+    frames: bytes = b""
+    epoch: int = 0
+    """The leader epoch in which the source wrote the frames."""
+    is_compacted: bool = False
+    """Whether the source's compaction has processed one of the frames."""
+    lacks_tombstones: bool = False
+    """Whether the source's compaction has dropped tombstones or transaction markers from a frame."""
+
+    def starting_at(self, offset: int) -> Chunk:
+        """Return the chunk without the records before `offset`, which must lie within its first frame."""
+        header = unpack_header(self.frames)
+        if header.attributes & TRANSACTIONAL:
+            raise CorruptDataError(
+                f"the mirror ends at offset {offset}, inside a transactional batch of the source"
+            )
+        rest = rest_of_frame(self.frames[: header.frame_bytes], header, offset)
+        return self._replace(base_offset=offset, frames=rest + self.frames[header.frame_bytes :])
+
+    def split(self) -> Iterator[tuple[FrameHeader, bytes]]:
+        """Yield each frame with its unpacked header."""
+        position = 0
+        while position < len(self.frames):
+            header = unpack_header(self.frames, position)
+            yield header, self.frames[position : position + header.frame_bytes]
+            position += header.frame_bytes
+
+
+def chunks_of(batches: Iterable[RecordBatch], offset: int, *, is_first: bool) -> list[Chunk]:
+    """Verify fetched batches and return them as chunks.
+
+    The batches must begin at `offset`, except that the first batch of a fetch (`is_first`) may begin earlier
+    and contain it. Raises CorruptBatchError for a wrong checksum, an impossible size, a gap or an overlap.
+    """
+    chunks = []
+    headers: list[FrameHeader] = []
+    pieces: list[bytes] = []
+    size_bytes = 0
+    for batch in batches:
+        payload = batch.records
+        header = verified_header(batch, payload)
+        _check_place(header, offset, may_overlap=is_first)
+        if headers and (size_bytes >= CHUNK_BYTES or header.leader_epoch != headers[0].leader_epoch):
+            chunks.append(_chunk(headers, pieces))
+            headers, pieces, size_bytes = [], [], 0
+        headers.append(header)
+        pieces += (pack_header(header), payload)
+        size_bytes += FRAME_HEADER_BYTES + len(payload)
+        offset, is_first = header.next_offset, False
+    return [*chunks, _chunk(headers, pieces)] if headers else chunks
+
+
+def _check_place(header: FrameHeader, offset: int, *, may_overlap: bool) -> None:
+    base_offset = header.base_offset
+    if header.frame_bytes > MAX_BATCH_BYTES or header.last_offset_delta >= MAX_RECORDS_PER_BATCH:
+        raise CorruptBatchError(f"the batch at offset {base_offset} is larger than a batch can be")
+    if not (base_offset == offset or (may_overlap and 0 <= base_offset < offset < header.next_offset)):
+        raise CorruptBatchError(f"expected the batch with offset {offset}, but got one at {base_offset}")
+
+
+def _chunk(headers: list[FrameHeader], pieces: list[bytes]) -> Chunk:
+    return Chunk(
+        headers[0].base_offset,
+        headers[-1].next_offset,
+        b"".join(pieces),
+        headers[0].leader_epoch,
+        is_compacted=any(each.leader_flags & COMPACTED for each in headers),
+        lacks_tombstones=any(each.leader_flags & TOMBSTONES_DROPPED for each in headers),
+    )

@@ -1,0 +1,111 @@
+"""Commits the group offsets of restore points in the destination cluster of a mirror link."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from streamkeep.client import Client
+from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
+from streamkeep.routing import ask_hosts, group_host
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
+from streamkeep_common.methods import ALTER_QUEUE, COMMIT_OFFSETS
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest, CommitOffsetsResponse, TopicOffsets
+from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, CreateQueue, JoinQueue
+from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
+
+GROUPS_AT_A_TIME = 64
+
+
+class CopiedGroups(NamedTuple):
+    """The groups whose offsets were not committed: `active` ones have members, and the others `failed`."""
+
+    active: list[str]
+    failed: dict[str, StreamkeepError]
+
+
+async def commit_groups(
+    client: Client, points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo], *, timeout_s: float
+) -> CopiedGroups:
+    """Commit the points' group offsets in the topics of `mirrors`, unless they are already there.
+
+    Work queues are created first. A commit fails if its topic no longer has the mirror version in `mirrors`.
+    """
+    groups = _merged(points, mirrors)
+    current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)
+    result = CopiedGroups([], {})
+
+    async def copy(group: GroupPoint) -> None:
+        try:
+            await _copy_group(client, group, current[group.group], timeout_s)
+        except GroupNotEmptyError:
+            result.active.append(group.group)
+        except StreamkeepError as error:
+            result.failed[group.group] = error
+
+    ordered = list(groups.values())
+    for start in range(0, len(ordered), GROUPS_AT_A_TIME):
+        await asyncio.gather(*map(copy, ordered[start : start + GROUPS_AT_A_TIME]))
+    result.active.sort()
+    return result
+
+
+def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) -> dict[str, GroupPoint]:
+    """Return each group's offsets from all points, as they are committed in the destination cluster.
+
+    They get the mirrors' ids and versions, and lose the source's leader epochs, which mean nothing there.
+    """
+    groups: dict[str, GroupPoint] = {}
+    for group in (each for point in points for each in point.groups):
+        for offsets in (each for each in group.topics if each.topic in mirrors):
+            merged = groups.setdefault(group.group, GroupPoint(group=group.group))
+            if group.HasField("queue"):
+                merged.queue.CopyFrom(group.queue)
+            mirror = mirrors[offsets.topic]
+            topic = merged.topics.add(
+                topic=mirror.name, topic_id=mirror.topic_id, mirror_version=mirror.mirror.version
+            )
+            for each in offsets.partitions:
+                topic.partitions.add(partition=each.partition, offset=each.offset, metadata=each.metadata)
+    return groups
+
+
+async def _copy_group(
+    client: Client,
+    group: GroupPoint,
+    current: Mapping[TopicPartition, CommittedOffset] | StreamkeepError,
+    timeout_s: float,
+) -> None:
+    if isinstance(current, UnknownGroupError):
+        current = {}
+    if isinstance(current, StreamkeepError):
+        raise current
+    changed = [each for each in group.topics if _differs(each, current)]
+    if not changed:
+        return
+    if group.HasField("queue") and not current:  # A group that has offsets can no longer become a queue.
+        create = CreateQueue(queue=JoinQueue(definition=group.queue, topic_id=changed[0].topic_id))
+        creation = AlterQueueRequest(queue=group.group, create=create)
+        await group_host(client, group.group).call(ALTER_QUEUE, creation, timeout_s=timeout_s)
+    request = CommitOffsetsRequest(group=group.group, topics=changed)
+
+    async def ask(address: str, _groups: Sequence[str], call_s: float) -> Sequence[CommitOffsetsResponse]:
+        return [await client.call_broker(address, COMMIT_OFFSETS, request, timeout_s=call_s)]
+
+    response = (await ask_hosts(client, [group.group], ask, timeout_s=timeout_s))[group.group]
+    if isinstance(response, StreamkeepError):
+        raise response
+    for failure in response.failures:
+        raise_if_error(failure.error)
+
+
+def _differs(wanted: TopicOffsets, current: Mapping[TopicPartition, CommittedOffset]) -> bool:
+    """Return whether a topic's committed offsets, or their metadata or epochs, are not the wanted ones."""
+    for each in wanted.partitions:
+        found = current.get(TopicPartition(wanted.topic, each.partition))
+        if found is None or found._replace(commit_time_ms=0) != CommittedOffset(each.offset, each.metadata):
+            return True
+    return False

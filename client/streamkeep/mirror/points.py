@@ -1,0 +1,116 @@
+"""Decides when a mirror has reached a restore point, and whether a stored point still holds. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
+
+from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, epoch_at
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART
+from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint
+from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
+
+MAX_PENDING = 16
+
+
+class PendingPoint(NamedTuple):
+    """A restore point that is not stored yet, and the wall-clock time at which the link requested it."""
+
+    point: RestorePoint
+    asked_ms: int
+
+
+class Progress(NamedTuple):
+    """A mirror partition's high watermark, and its checkpoint as read afterwards."""
+
+    end_offset: int
+    checkpoint: MirrorCheckpoint
+
+
+class PendingPoints:
+    """The restore points that the mirror has not reached yet, oldest first.
+
+    A link that is far behind keeps only some of them, spread from the oldest to the newest.
+    """
+
+    def __init__(self) -> None:
+        self._points: list[PendingPoint] = []
+
+    def __len__(self) -> int:
+        return len(self._points)
+
+    def add(self, pending: PendingPoint) -> None:
+        """Add the newest point. If there are too many, drop the one that leaves the smallest gap in time."""
+        points = self._points
+        points.append(pending)
+        if len(points) > MAX_PENDING:
+            inner = range(1, len(points) - 1)
+            del points[min(inner, key=lambda at: points[at + 1].asked_ms - points[at - 1].asked_ms)]
+
+    def pop_complete(self, progress: Mapping[TopicPartition, Progress]) -> PendingPoint | None:
+        """Remove and return the newest complete point, if any. Older points are dropped with it."""
+        for index in reversed(range(len(self._points))):
+            pending = self._points[index]
+            if all(is_complete(point, progress.get(each)) for each, point in partitions_of(pending.point)):
+                del self._points[: index + 1]
+                return pending
+        return None
+
+
+def partitions_of(point: RestorePoint) -> Iterable[tuple[TopicPartition, PartitionPoint]]:
+    """Yield every partition of a restore point."""
+    for topic in point.topics:
+        for number, partition in enumerate(topic.partitions):
+            yield TopicPartition(topic.topic, number), partition
+
+
+def is_complete(point: PartitionPoint, progress: Progress | None) -> bool:
+    """Return whether a mirror partition has every record that its source had at a restore point."""
+    if progress is None or progress.end_offset < point.end_offset:
+        return False
+    checkpoint = progress.checkpoint
+    epoch = epoch_at(checkpoint, point.end_offset - 1)
+    has_diverged = UNKNOWN_EPOCH not in (epoch, point.last_epoch) and epoch != point.last_epoch
+    was_deleted = checkpoint.intact_from > point.log_start_offset
+    was_compacted = checkpoint.compacted_end > point.stable_offset
+    return not (checkpoint.HasField("pending_cut") or has_diverged or was_deleted or was_compacted)
+
+
+def stored_points(
+    pending: PendingPoint, mirrors: Mapping[str, TopicInfo], selects_group: Callable[[str], bool]
+) -> dict[str, StoredPoint]:
+    """Divide a restore point into the parts that are stored for each of these mirror topics."""
+    point, parts = pending.point, {}
+    for topic in point.topics:
+        if (mirror := mirrors.get(topic.topic)) is not None:
+            parts[topic.topic] = StoredPoint(
+                topic_id=mirror.topic_id,
+                mirror_version=mirror.mirror.version,
+                leader_epochs=[each.leader_epoch for each in mirror.partitions],
+                asked_ms=pending.asked_ms,
+                point=RestorePoint(time_ms=point.time_ms, cluster_id=point.cluster_id, topics=[topic]),
+            )
+    for group in (each for each in point.groups if selects_group(each.group)):
+        queue = group.queue if group.HasField("queue") else None
+        for offsets in group.topics:
+            if offsets.topic in parts:
+                parts[offsets.topic].point.groups.add(group=group.group, topics=[offsets], queue=queue)
+    return parts
+
+
+def point_of_partition(
+    stored: StoredPoint | None, mirror: TopicInfo, partition: int
+) -> PartitionPoint | None:
+    """Return a partition's part of a stored point, or None if it has none or a later cut has removed some of
+    the point's records."""
+    if stored is None or partition >= len(partitions := stored.point.topics[0].partitions):
+        return None
+    point = partitions[partition]
+    epoch = stored.leader_epochs[partition] if partition < len(stored.leader_epochs) else 0
+    cuts = (each for each in mirror.mirror.cuts if each.partition == partition and each.leader_epoch > epoch)
+    is_void = mirror.mirror.last_cut_version > stored.mirror_version and any(
+        each.kind == CUT_RESTART or each.offset < point.end_offset for each in cuts
+    )
+    return None if is_void else point

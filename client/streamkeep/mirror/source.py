@@ -1,0 +1,106 @@
+"""What a mirror link needs from the cluster that it copies, whether that is Streamkeep or Apache Kafka."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from streamkeep.mirror.frames import Chunk
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.image.access import Acl
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
+
+
+class SourceTopic(NamedTuple):
+    """A topic of the source cluster."""
+
+    name: str
+    topic_id: bytes
+    """16 bytes, or empty if the source has no topic ids."""
+    origin_id: bytes
+    partitions: int
+    settings: Mapping[str, str]
+    """The settings that differ from the defaults, under Streamkeep's names."""
+    unmapped_settings: Sequence[str] = ()
+    """Kafka settings that have no counterpart in Streamkeep, as NAME=VALUE."""
+    is_writable: bool = True
+    mirror_of: str = ""
+    """The name of the link that copies into this topic, if it is a mirror itself."""
+
+
+class SourceCluster(NamedTuple):
+    """The source's cluster id, and the topics that a link selects, by name."""
+
+    cluster_id: str
+    topics: Mapping[str, SourceTopic]
+
+
+class SourcePartition(NamedTuple):
+    """One partition of a source topic, with the ids that the cluster and the topic must have."""
+
+    topic_partition: TopicPartition
+    topic_id: bytes
+    cluster_id: str
+
+
+class Reader(Protocol):
+    """Reads one source partition in the background."""
+
+    leader_epoch: int
+    """The epoch of the source's leader from which the reader fetches."""
+
+    def take(self) -> list[Chunk]:
+        """Return the chunks that have arrived, in order. Once there are none, raises the error that ended the
+        read; OffsetOutOfRangeError means that the source does not have the requested position."""
+        ...
+
+    def release(self, size_bytes: int) -> None:
+        """Report that the caller no longer holds this many bytes of frames, so that more can be fetched."""
+        ...
+
+    def close(self) -> None:
+        """Stop reading, and release all frames."""
+        ...
+
+
+class Source(Protocol):
+    """The cluster from which a mirror link copies. Every method raises StreamkeepError if it fails."""
+
+    async def describe(self) -> SourceCluster:
+        """Return the cluster id, and the topics that the link selects."""
+        ...
+
+    async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
+        """Take a restore point of these topics and of the link's groups."""
+        ...
+
+    async def active_groups(self, groups: Collection[str]) -> list[str]:
+        """Return those of the groups that have members."""
+        ...
+
+    async def list_acls(self) -> list[Acl]:
+        """Return all ACLs."""
+        ...
+
+    async def read(
+        self, partition: SourcePartition, offset: int, *, last_epoch: int, wake: Callable[[], None]
+    ) -> Reader:
+        """Start reading at `offset`. `last_epoch` is the epoch of the record before it, or 0 if unknown.
+        `wake` is called whenever the reader has chunks or has failed."""
+        ...
+
+    async def log_start(self, partition: SourcePartition) -> int:
+        """Return the partition's log start offset."""
+        ...
+
+    async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:
+        """Return the partition's greatest leader epoch up to `epoch`, and the offset at which it ends."""
+        ...
+
+    async def compacted_end(self, partition: SourcePartition) -> tuple[int, int]:
+        """Return the partition's leader epoch, and the offset below which that leader is compacted."""
+        ...
+
+    async def aclose(self) -> None:
+        """Stop all readers, and release what the source has opened."""
+        ...

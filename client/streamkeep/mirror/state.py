@@ -1,0 +1,171 @@
+"""Reads and writes what a mirror link stores in its destination cluster; see mirror_state.proto."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from google.protobuf.message import DecodeError, Message
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.compacted import Loader
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.groups.offsets import fetch_offsets
+from streamkeep.mirror import checkpoints
+from streamkeep.mirror.config import STATE_PREFIX
+from streamkeep.producer.producer import Producer
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import StreamkeepError, TopicExistsError, UnknownGroupError, UnknownTopicError
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.groups_pb2 import TopicPartitions
+from streamkeep_proto.v1.mirror_state_pb2 import (
+    CopiedAcls,
+    EpochSeed,
+    MirrorCheckpoint,
+    StoredPoint,
+    StoredStatus,
+)
+
+POINT, SEED, STATUS, ACLS = "point/", "seed/", "status", "acls"
+
+TRANSACTION_TIMEOUT_MS = 10_000
+"""After a link's leader has crashed, its open transaction holds up readers for at most this long."""
+
+# Every start reads the whole topic, and each stored point leaves a transaction marker in it.
+_SETTINGS = {"cleanup_policy": "compact", "segment_bytes": "1MiB", "delete_retention_ms": "60s"}
+
+_logger = get_logger(__name__)
+
+
+def state_name(link: str) -> str:
+    """Return the name of a link's state topic, which is also that of its group and its transactional id."""
+    return STATE_PREFIX + link
+
+
+@dataclass(slots=True)
+class LinkState:
+    """The contents of a link's state topic. `points` and `seeds` are keyed by topic name."""
+
+    points: dict[str, StoredPoint] = field(default_factory=dict)
+    seeds: dict[str, EpochSeed] = field(default_factory=dict)
+    status: StoredStatus = field(default_factory=StoredStatus)
+    acls: CopiedAcls = field(default_factory=CopiedAcls)
+
+    def point_of(self, mirror: TopicInfo) -> StoredPoint | None:
+        """Return a mirror's stored point, or None if none was stored since the topic last became a mirror."""
+        stored = self.points.get(mirror.name)
+        if stored is None or stored.topic_id != mirror.topic_id or len(stored.point.topics) != 1:
+            return None
+        source_id = stored.point.topics[0].topic_id
+        is_current = stored.mirror_version >= self.seed_of(mirror).mirror_version
+        return stored if is_current and mirror.mirror.peer_topic_id in (b"", source_id) else None
+
+    def seed_of(self, mirror: TopicInfo) -> EpochSeed:
+        """Return the epochs with which the topic last became a mirror, or an empty seed if it has always been
+        one."""
+        seed = self.seeds.get(mirror.name)
+        if seed is None or seed.topic_id != mirror.topic_id or seed.mirror_version > mirror.mirror.version:
+            return EpochSeed()
+        return seed
+
+    def apply(self, batch: ConsumedBatch) -> None:
+        """Update the state from records of the state topic."""
+        for record in batch.records():
+            try:
+                self._apply((record.key or b"").decode(errors="replace"), record.value or b"")
+            except DecodeError as error:
+                _logger.warning("ignoring offset %d of %s: %s", record.offset, record.topic, error)
+
+    def _apply(self, key: str, value: bytes) -> None:
+        if key.startswith(POINT):
+            self.points[key.removeprefix(POINT)] = StoredPoint.FromString(value)
+        elif key.startswith(SEED):
+            self.seeds[key.removeprefix(SEED)] = EpochSeed.FromString(value)
+        elif key == STATUS:
+            self.status = StoredStatus.FromString(value)
+        elif key == ACLS:
+            self.acls = CopiedAcls.FromString(value)
+
+
+async def ensure_state_topic(client: Client, link: str) -> None:
+    """Create a link's state topic if it does not exist."""
+    try:
+        await Admin(client).describe_topic(state_name(link))
+    except UnknownTopicError:
+        with suppress(TopicExistsError):
+            await Admin(client).create_topic(state_name(link), partitions=1, settings=_SETTINGS)
+
+
+async def read_state(client: Client, link: str, *, wait: bool = True) -> LinkState:
+    """Read a link's state topic. Raises UnknownTopicError if the link has never run with this destination.
+
+    With `wait=False`, the call stops at an open transaction instead of waiting for it to end.
+    """
+    state = LinkState()
+    async with Loader(client, state.apply) as loader:
+        await loader.assign({TopicPartition(state_name(link), 0): None})
+        await loader.catch_up(wait=wait)
+    return state
+
+
+def state_writer(client: Client, link: str) -> Producer[bytes, bytes]:
+    """Return a transactional producer for a link's state topic. Starting it fences the link's leader, and
+    aborts that leader's open transaction."""
+    return Producer(
+        client,
+        transactional_id=state_name(link),
+        transaction_timeout_ms=TRANSACTION_TIMEOUT_MS,
+        delivery_timeout_ms=TRANSACTION_TIMEOUT_MS,
+        compression="zstd",
+    )
+
+
+async def write_state(producer: Producer[bytes, bytes], link: str, records: Mapping[str, Message]) -> None:
+    """Store the messages under their keys in one transaction of a `state_writer`."""
+    keys = [key.encode() for key in records]
+    values = [each.SerializeToString() for each in records.values()]
+    async with producer.transaction() as transaction:
+        await transaction.send_many(state_name(link), values, keys=keys, partition=0)
+
+
+async def seed_mirrors(
+    client: Client, link: str, seeds: Mapping[str, EpochSeed], points: Mapping[str, StoredPoint] | None = None
+) -> None:
+    """Store the source epochs, and optionally the points, of topics that are about to become mirrors.
+
+    Call this before the change of their state. A running link is fenced for a moment, and then continues.
+    """
+    records: dict[str, Message] = {SEED + topic: each for topic, each in seeds.items()}
+    records |= {POINT + topic: each for topic, each in (points or {}).items()}
+    await ensure_state_topic(client, link)
+    async with state_writer(client, link) as producer:
+        await write_state(producer, link, records)
+
+
+async def read_checkpoints(
+    client: Client, link: str, state: LinkState, mirrors: Iterable[TopicInfo], *, partition: int | None = None
+) -> dict[TopicPartition, MirrorCheckpoint]:
+    """Return the checkpoint of every partition of these mirrors, or only of the one numbered `partition`.
+
+    A partition that has none gets an empty checkpoint. `checkpoints.epoch_at` looks up source epochs.
+    """
+    topics = list(mirrors)
+    numbers = {
+        each.name: range(len(each.partitions)) if partition is None else [partition] for each in topics
+    }
+    named = [TopicPartitions(topic_id=each.topic_id, partitions=numbers[each.name]) for each in topics]
+    group = state_name(link)
+    found = (await fetch_offsets(client, {group: named}, timeout_s=client.request_timeout_s))[group]
+    if isinstance(found, UnknownGroupError):
+        found = {}
+    if isinstance(found, StreamkeepError):
+        raise found
+    result = {}
+    for topic in topics:
+        for each in (TopicPartition(topic.name, number) for number in numbers[topic.name]):
+            checkpoint = checkpoints.decode(found[each].metadata if each in found else "")
+            result[each] = checkpoints.seeded(checkpoint, state.seed_of(topic), each.partition)
+    return result

@@ -1,0 +1,56 @@
+"""Reads the secrets that settings files refer to as ${env:NAME} and ${file:PATH}."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from streamkeep_common.limits import MIB
+
+REFERENCE = re.compile(r"\$(\$?)\{(\w+):([^}]*)\}")
+"""Matches a reference. Its groups are the `$` that escapes it, if any, its kind and its name."""
+
+
+def resolve_references(text: str) -> str:
+    """Return `text` with its references replaced by their values. `$${env:A}` stands for the literal text
+    `${env:A}`. Raises ValueError or OSError if a value cannot be read."""
+
+    def look_up(reference: re.Match[str]) -> str:
+        escape, kind, name = reference.groups()
+        if escape:
+            return reference[0][1:]
+        check_kind(kind)
+        return read_variable(name) if kind == "env" else read_file(Path(name), name)
+
+    return REFERENCE.sub(look_up, text)
+
+
+def check_kind(kind: str) -> None:
+    """Raise ValueError unless the kind of a reference is "env" or "file"."""
+    if kind not in ("env", "file"):
+        raise ValueError(f"unknown reference ${{{kind}:...}}; use ${{env:NAME}} or ${{file:PATH}}")
+
+
+def read_variable(name: str) -> str:
+    """Return the value of an environment variable. Raises ValueError if it is not set."""
+    if name not in os.environ:
+        raise ValueError(f"the environment variable {name} is not set")
+    return os.environ[name]
+
+
+def read_file(path: Path, name: str) -> str:
+    """Return the text of a secret file without trailing line breaks. Errors refer to the file as `name`.
+
+    Raises FileNotFoundError if there is no such regular file, and ValueError if its content is unusable.
+    """
+    if not path.is_file():
+        raise FileNotFoundError(f"the secret file {name} does not exist or is not a regular file")
+    with path.open("rb") as file:
+        content = file.read(MIB + 1)
+    if len(content) > MIB:
+        raise ValueError(f"the secret file {name} is larger than 1 MiB")
+    try:
+        return content.decode().rstrip("\r\n")
+    except UnicodeDecodeError:
+        raise ValueError(f"the secret file {name} is not UTF-8") from None
