@@ -21,21 +21,37 @@ from streamkeep_broker.kafka.handlers.producers import ProducerHandlers
 from streamkeep_broker.kafka.handlers.records import RecordHandlers
 from streamkeep_broker.kafka.handlers.sasl import SaslHandlers
 from streamkeep_broker.kafka.handlers.topics import TopicHandlers
+from streamkeep_broker.kafka.handlers.transactions import TransactionHandlers
 from streamkeep_broker.kafka.routes import BEFORE_AUTHENTICATION, Handlers, Route, handles
 from streamkeep_broker.kafka.wire.handshake import (
     API_VERSIONS,
     ApiVersion,
     ApiVersionsRequest,
     ApiVersionsResponse,
+    FinalizedFeature,
+    SupportedFeature,
 )
+from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
+
+_TRANSACTION_VERSION: Final = "transaction.version"
 
 
 class VersionHandlers(Handlers):
     """Tells clients which APIs and versions are served."""
 
     @handles(API_VERSIONS, access=BEFORE_AUTHENTICATION)
-    async def api_versions(self, _request: ApiVersionsRequest, _call: Call) -> ApiVersionsResponse:
-        return ApiVersionsResponse(api_keys=ADVERTISED)
+    async def api_versions(self, _request: ApiVersionsRequest, call: Call) -> ApiVersionsResponse:
+        response, level = ApiVersionsResponse(api_keys=ADVERTISED), self.broker.image().feature_level
+        if call.version >= 4:  # Older clients reject a feature whose minimum version is 0.
+            response.supported_features = [
+                SupportedFeature(name=_TRANSACTION_VERSION, min_version=0, max_version=2)
+            ]
+        if level >= KAFKA_TRANSACTIONS_FEATURE_LEVEL:
+            response.finalized_features_epoch = level
+            response.finalized_features = [
+                FinalizedFeature(name=_TRANSACTION_VERSION, max_version_level=2, min_version_level=2)
+            ]
+        return response
 
 
 FAMILIES: Final[tuple[type[Handlers], ...]] = (
@@ -50,6 +66,7 @@ FAMILIES: Final[tuple[type[Handlers], ...]] = (
     RecordHandlers,
     LogOffsetHandlers,
     ProducerHandlers,
+    TransactionHandlers,
     TopicHandlers,
     ConfigHandlers,
     LogDirHandlers,

@@ -5,11 +5,17 @@ Kafka's requests identify topics by name, while groups store offsets by topic id
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
 
-from streamkeep_broker.groups.classic.requests import Identity
+from streamkeep_broker.groups import pending_offsets
+from streamkeep_broker.groups.classic.requests import Identity, RebalanceInProgressError
 from streamkeep_broker.groups.group import CONSUMER, Group, GroupKind, Partition
 from streamkeep_broker.groups.heartbeats.members import check_sender
+from streamkeep_broker.groups.host import GroupShard
+from streamkeep_broker.groups.offsets import commit
 from streamkeep_broker.groups.records import as_columns
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.handlers.groups import (
@@ -18,12 +24,23 @@ from streamkeep_broker.kafka.handlers.groups import (
     group_error,
     is_consumer_group,
 )
+from streamkeep_broker.kafka.handlers.transactions import transaction_error
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import group_offsets as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
+from streamkeep_broker.transactions.host_calls import KafkaWriter
 from streamkeep_common import methods
-from streamkeep_common.authorization.terms import DELETE, DESCRIBE, GROUP, READ, TOPIC
+from streamkeep_common.authorization.terms import (
+    DELETE,
+    DESCRIBE,
+    GROUP,
+    READ,
+    TOPIC,
+    TRANSACTIONAL_ID,
+    WRITE,
+)
 from streamkeep_common.errors import (
+    ConcurrentTransactionsError,
     FencedMemberEpochError,
     GroupLoadingError,
     GroupNotEmptyError,
@@ -38,48 +55,68 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_proto.v1.groups_pb2 import (
+    CommitFailure,
     DeleteOffsetsRequest,
     PartitionOffset,
     TopicOffsets,
     TopicPartitions,
 )
+from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest
+
+_TRANSACTIONS_V2_SINCE: Final = 5
+
+_CommittedPartition = wire.OffsetCommitRequestPartition | wire.TxnOffsetCommitRequestPartition
+_Store = Callable[[Sequence[TopicOffsets]], Awaitable[dict[Partition, ErrorCode]]]
+"""Stores offsets, and returns the errors of those that failed."""
 
 
 class GroupOffsetHandlers(Handlers):
-    """Handles OffsetCommit, OffsetFetch and OffsetDelete, for groups of every kind."""
+    """Handles OffsetCommit, TxnOffsetCommit, OffsetFetch and OffsetDelete, for groups of every kind."""
 
     # --- OffsetCommit ---
 
     @handles(wire.OFFSET_COMMIT, access=Access([(READ, GROUP), (READ, TOPIC)]))
     async def offset_commit(self, request: wire.OffsetCommitRequest, call: Call) -> wire.OffsetCommitResponse:
-        image, refusal = self.broker.image(), check_group(call, READ, request.group_id)
+        store = partial(self._commit, request, call)
+        return wire.OffsetCommitResponse(topics=await self._store_allowed(request, call, store))
+
+    async def _store_allowed(
+        self,
+        request: wire.OffsetCommitRequest | wire.TxnOffsetCommitRequest,
+        call: Call,
+        store: _Store,
+        refusal: ErrorCode = ErrorCode.NONE,
+    ) -> list[wire.TopicResult]:
+        """Pass the offsets that the client may commit to `store`, and return each partition's result."""
+        image, refusal = self.broker.image(), refusal or check_group(call, READ, request.group_id)
+        topics: Sequence[wire.OffsetCommitRequestTopic | wire.TxnOffsetCommitRequestTopic] = request.topics
         targets = [
             _resolve(image, topic.name, topic.partitions, refusal or call.check(READ, TOPIC, topic.name))
-            for topic in request.topics
+            for topic in topics
         ]
         offsets = [
             TopicOffsets(topic_id=target[0], partitions=[_to_offset(item)])
-            for topic, resolved in zip(request.topics, targets, strict=True)
+            for topic, resolved in zip(topics, targets, strict=True)
             for item in topic.partitions
             if isinstance(target := resolved[item.partition_index], tuple)
         ]
-        errors = await self._commit(request, offsets, call) if offsets else {}
-        results = (
-            _result(each.name, resolved, errors)
-            for each, resolved in zip(request.topics, targets, strict=True)
-        )
-        return wire.OffsetCommitResponse(topics=list(results))
+        errors = {}
+        if offsets:
+            call.is_charged = True
+            await self.broker.access.throttling.delay_call(
+                call.info, sum(each.ByteSize() for each in offsets)
+            )
+            errors = await store(offsets)
+        return [_result(each.name, resolved, errors) for each, resolved in zip(topics, targets, strict=True)]
 
     async def _commit(
-        self, request: wire.OffsetCommitRequest, offsets: Sequence[TopicOffsets], call: Call
+        self, request: wire.OffsetCommitRequest, call: Call, offsets: Sequence[TopicOffsets]
     ) -> dict[Partition, ErrorCode]:
         """Commit the offsets, and return the errors of those that failed."""
         name = request.group_id
         sender = Identity(
             request.member_id, request.group_instance_id or "", request.generation_id_or_member_epoch
         )
-        call.is_charged = True
-        await self.broker.access.throttling.delay_call(call.info, sum(each.ByteSize() for each in offsets))
         try:
             async with self.broker.hosts.groups.confirmed(name) as shard:
                 check_principal(self.broker, call, name, sender)
@@ -88,12 +125,70 @@ class GroupOffsetHandlers(Handlers):
                     raise UnsupportedFeatureError("a commit with a member epoch needs OffsetCommit version 9")
                 failures = shard.commit(name, offsets, kafka_sender=sender)
         except StreamkeepError as error:
-            code = _commit_error(error, call.version)
-            return {(topic.topic_id, each.partition): code for topic in offsets for each in topic.partitions}
+            return _fail_all(offsets, _commit_error(error, call.version))
         return {
             (each.topic_id, each.partition): _commit_error(from_proto(each.error), call.version)
             for each in failures
         }
+
+    # --- TxnOffsetCommit ---
+
+    @handles(wire.TXN_OFFSET_COMMIT, access=Access([(WRITE, TRANSACTIONAL_ID), (READ, GROUP), (READ, TOPIC)]))
+    async def txn_offset_commit(
+        self, request: wire.TxnOffsetCommitRequest, call: Call
+    ) -> wire.TxnOffsetCommitResponse:
+        refusal = call.check(WRITE, TRANSACTIONAL_ID, request.transactional_id)
+        store = partial(self._stage, request, call)
+        return wire.TxnOffsetCommitResponse(topics=await self._store_allowed(request, call, store, refusal))
+
+    async def _stage(
+        self, request: wire.TxnOffsetCommitRequest, call: Call, offsets: Sequence[TopicOffsets]
+    ) -> dict[Partition, ErrorCode]:
+        """Store the offsets as pending in the transaction, and return the errors of those that failed."""
+        name, hosts = request.group_id, self.broker.hosts
+        sender = Identity(request.member_id, request.group_instance_id or "", request.generation_id)
+        is_v2 = call.version >= _TRANSACTIONS_V2_SINCE
+        writer = KafkaWriter(request.transactional_id, request.producer_id, request.producer_epoch, is_v2)
+        try:
+            shard = hosts.groups.find(name)
+            stored_epoch = await hosts.transaction_calls.register_kafka(writer, [name])
+            transaction = pending_offsets.KafkaTransaction(
+                writer.transactional_id, writer.producer_id, stored_epoch
+            )
+            async with shard.store.confirmed():
+                check_principal(self.broker, call, name, sender)
+                failures = self._write_pending(shard, name, sender, transaction, offsets)
+        except StreamkeepError as error:
+            return _fail_all(offsets, _staging_error(error))
+        return {(each.topic_id, each.partition): _staging_error(from_proto(each.error)) for each in failures}
+
+    def _write_pending(
+        self,
+        shard: GroupShard,
+        name: str,
+        sender: Identity,
+        transaction: pending_offsets.KafkaTransaction,
+        offsets: Sequence[TopicOffsets],
+    ) -> list[CommitFailure]:
+        """Validate and write pending offsets. A sender that names no member is not checked, as in Kafka."""
+        group, now_ms = shard.store.existing_or_empty(name), self.broker.logs.retention_clock.stamp_ms()
+        shard.queues.check_staging(StageOffsetsRequest(group=name, topics=offsets))
+        member = None
+        if sender.claims_membership:
+            with suppress(RebalanceInProgressError):  # A transaction may commit in any state of the group.
+                member = shard.check_kafka_committer(name, sender)
+        trial = commit(
+            group,
+            member,
+            offsets,
+            image=self.broker.image(),
+            member_epoch=sender.generation,
+            now_ms=now_ms,
+            accepts_unowned=True,
+        )
+        changes, failures = pending_offsets.stage_kafka(group, transaction, offsets, trial, now_ms=now_ms)
+        shard.store.write(changes)
+        return failures
 
     # --- OffsetFetch ---
 
@@ -183,7 +278,7 @@ class GroupOffsetHandlers(Handlers):
 def _resolve(
     image: ClusterImage,
     name: str,
-    partitions: Iterable[wire.OffsetCommitRequestPartition | wire.OffsetDeleteRequestPartition],
+    partitions: Iterable[_CommittedPartition | wire.OffsetDeleteRequestPartition],
     refusal: ErrorCode,
 ) -> dict[int, Partition | ErrorCode]:
     """Map each partition number to the partition, or to the reason why the client cannot use it."""
@@ -209,13 +304,25 @@ def _result(
     return wire.TopicResult(name=name, partitions=partitions)
 
 
-def _to_offset(item: wire.OffsetCommitRequestPartition) -> PartitionOffset:
+def _to_offset(item: _CommittedPartition) -> PartitionOffset:
     return PartitionOffset(
         partition=item.partition_index,
         offset=item.committed_offset,
         leader_epoch=max(item.committed_leader_epoch, 0),
         metadata=item.committed_metadata or "",
     )
+
+
+def _fail_all(offsets: Sequence[TopicOffsets], code: ErrorCode) -> dict[Partition, ErrorCode]:
+    return {(topic.topic_id, each.partition): code for topic in offsets for each in topic.partitions}
+
+
+def _staging_error(error: StreamkeepError) -> ErrorCode:
+    if isinstance(error, ConcurrentTransactionsError):  # Not every client retries that code in this request.
+        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    if isinstance(error, UnknownGroupError):
+        return ErrorCode.ILLEGAL_GENERATION
+    return transaction_error(error)
 
 
 def _commit_error(error: StreamkeepError, version: int) -> ErrorCode:
