@@ -97,16 +97,14 @@ async def _receive_loop(stream: ClientStream[Q, R], handler: StreamHandler[Q, R]
     patience_s = SILENCE_S
     while True:
         try:
-            async with RunningTimeout(patience_s):
-                message = await stream.receive()
+            async with RunningTimeout(patience_s) as timeout:
+                while (message := await stream.receive()) is not None:
+                    timeout.restart(SILENCE_S)
+                    handler.on_message(message)
+                return
         except TimeoutError:
             patience_s = STILL_SILENT_S
             handler.on_silence()
-            continue
-        if message is None:
-            return
-        patience_s = SILENCE_S
-        handler.on_message(message)
 
 
 async def _catch(direction: Callable[[], Awaitable[None]]) -> StreamkeepError:

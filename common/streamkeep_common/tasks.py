@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
@@ -118,13 +119,18 @@ class BackgroundTasks:
 
 
 class AutoResetEvent:
-    """An event for a single waiter. It stays set until a `wait` returns, and is then cleared."""
+    """An event for a single waiter. It stays set until a `wait` returns, and is then cleared.
 
-    __slots__ = ("_is_set", "_waiter")
+    Streams wait once for every message, so consecutive waits share a timer instead of creating one each.
+    """
+
+    __slots__ = ("_deadline_s", "_is_set", "_timer", "_timer_s", "_waiter")
 
     def __init__(self) -> None:
         self._is_set = False
         self._waiter: asyncio.Future[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._deadline_s = self._timer_s = math.inf
 
     def set(self) -> None:
         """Wake the waiting task. If none is waiting, the next `wait` returns immediately."""
@@ -136,23 +142,30 @@ class AutoResetEvent:
     async def wait(self, timeout_s: float | None = None) -> bool:
         """Wait for the event. Return True if it was set, or False after `timeout_s`."""
         if not self._is_set:
-            await self._sleep(timeout_s)
+            loop = asyncio.get_running_loop()
+            self._waiter = loop.create_future()
+            self._deadline_s = math.inf if timeout_s is None else loop.time() + timeout_s
+            if timeout_s is not None and self._deadline_s < self._timer_s:
+                self._set_timer(timeout_s)
+            try:
+                await self._waiter
+            finally:
+                self._waiter = None
         was_set, self._is_set = self._is_set, False
         return was_set
 
-    async def _sleep(self, timeout_s: float | None) -> None:
-        # Use a bare future and a timer, because wait_for would create a task for every response.
-        loop = asyncio.get_running_loop()
-        waiter = self._waiter = loop.create_future()
-        timer = loop.call_later(timeout_s, _wake, waiter) if timeout_s is not None else None
-        try:
-            await waiter
-        finally:
-            self._waiter = None
-            if timer is not None:
-                timer.cancel()
+    def _set_timer(self, delay_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_s = self._deadline_s
+        self._timer = asyncio.get_running_loop().call_later(delay_s, self._timer_fired)
 
-
-def _wake(waiter: asyncio.Future[None]) -> None:
-    if not waiter.done():
-        waiter.set_result(None)
+    def _timer_fired(self) -> None:
+        is_due = self._deadline_s <= self._timer_s
+        self._timer, self._timer_s = None, math.inf
+        if self._waiter is None or self._waiter.done():
+            return
+        if is_due:
+            self._waiter.set_result(None)
+        elif self._deadline_s < math.inf:  # the timer was set for an earlier wait
+            self._set_timer(self._deadline_s - asyncio.get_running_loop().time())

@@ -20,6 +20,8 @@ def field(number: int, *contents: bytes) -> tuple[bytes, ...]:
 
 
 def _varint(value: int) -> bytes:
+    if 0x80 <= value < 0x4000:  # the size of most small batches
+        return _BYTES[value & 0x7F | 0x80] + _BYTES[value >> 7]
     out = bytearray()
     while value > 0x7F:
         out.append((value & 0x7F) | 0x80)

@@ -26,7 +26,7 @@ from streamkeep_broker.streaming.limits import (
     STARTS_AT_ONCE,
 )
 from streamkeep_broker.streaming.slice_response import RESPONSE_BYTES, ResponseBuilder
-from streamkeep_broker.streaming.stream_service import StreamService, send_in_time
+from streamkeep_broker.streaming.stream_service import ResponseSender, StreamService
 from streamkeep_common.access.control import AccessControl
 from streamkeep_common.access.throttling import StreamThrottle
 from streamkeep_common.authorization.quotas import FETCH_BYTES
@@ -35,7 +35,7 @@ from streamkeep_common.errors import InvalidRequestError, OffsetOutOfRangeError,
 from streamkeep_common.methods import FETCH
 from streamkeep_common.records.markers import AbortedRanges
 from streamkeep_common.seams import Clock, RpcError, ServerStream, Status
-from streamkeep_common.tasks import AutoResetEvent, run_halves
+from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.broker_pb2 import (
     READ_COMMITTED,
     FetchedPartition,
@@ -124,6 +124,7 @@ class FetchStream:
     def __init__(self, service: FetchService, stream: FetchServerStream) -> None:
         self._service = service
         self._stream = stream
+        self._sender = ResponseSender(stream)
         self._session: FetchSession[FetchReader] = FetchSession()
         self._endings: list[FetchedPartition] = []
         self._past_the_end: dict[int, tuple[Partition, int, OffsetOutOfRangeError]] = {}
@@ -146,7 +147,7 @@ class FetchStream:
     async def run(self) -> None:
         """Serve the stream until it ends, and then remove all its readers."""
         try:
-            await run_halves(self._read(), self._write())
+            await self._sender.run(self._read(), self._write())
         finally:
             self._throttle.close()
             for subscription in self._session.clear():
@@ -306,7 +307,7 @@ class FetchStream:
         if response.size_bytes or tail or self._session.has_watermark_updates:
             self._busy_at = now_s
         self._is_slow = self._may_slow_down and now_s - self._busy_at >= IDLE_AFTER_S
-        await send_in_time(self._stream, response.finish(_SLOW_HEARTBEAT if self._is_slow else tail))
+        await self._sender.send(response.finish(_SLOW_HEARTBEAT if self._is_slow else tail))
         self._endings_sent.set()
         self._sent_at = self._service.clock.monotonic()
 
@@ -317,7 +318,7 @@ class FetchStream:
         address depends on the listener that the client uses.
         """
         endings, self._endings, self._is_slow = self._endings, [], False
-        await send_in_time(self._stream, FetchResponse(partitions=endings))
+        await self._sender.send(FetchResponse(partitions=endings))
         self._endings_sent.set()
 
     async def _add_slices(self, response: ResponseBuilder) -> None:

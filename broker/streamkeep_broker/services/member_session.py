@@ -14,7 +14,7 @@ from functools import partial
 
 from streamkeep_broker.groups.host import GroupHost, GroupShard, fail_remaining
 from streamkeep_broker.streaming.limits import MAX_PARTITIONS_PER_REQUEST
-from streamkeep_broker.streaming.stream_service import send_in_time
+from streamkeep_broker.streaming.stream_service import ResponseSender
 from streamkeep_common.access.throttling import COMMIT_BYTES, StreamThrottle, Throttling
 from streamkeep_common.authorization.quotas import FETCH_BYTES
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto, to_proto
@@ -58,6 +58,7 @@ class MemberSession:
     def __init__(self, host: GroupHost, stream: MemberServerStream, throttling: Throttling) -> None:
         self._host = host
         self._stream = stream
+        self._sender = ResponseSender(stream)
         self._shard: GroupShard | None = None
         self._group = ""
         self._member_id = ""
@@ -79,7 +80,7 @@ class MemberSession:
     async def run(self) -> None:
         """Serve the session until the member leaves, disconnects or is removed."""
         try:
-            await run_halves(run_halves(self._serve_deferred(), self._read()), self._write())
+            await self._sender.run(run_halves(self._serve_deferred(), self._read()), self._write())
         finally:
             self._is_over = True
             if self._shard is not None:
@@ -108,7 +109,7 @@ class MemberSession:
             response = self._responses.popleft()
             if response.ended.HasField("error"):  # The image may name the new leader by now.
                 self._host.add_leader_hint(self._group, response.ended.error)
-            await send_in_time(self._stream, response)
+            await self._sender.send(response)
 
     # --- requests ---
 

@@ -24,7 +24,7 @@ from streamkeep_broker.streaming.limits import (
     MAX_RESULTS_PER_RESPONSE,
     RESULT_BYTES,
 )
-from streamkeep_broker.streaming.stream_service import StreamService, send_in_time
+from streamkeep_broker.streaming.stream_service import ResponseSender, StreamService
 from streamkeep_common.access.control import AccessControl
 from streamkeep_common.access.throttling import StreamThrottle
 from streamkeep_common.authorization.quotas import PRODUCE_BYTES
@@ -32,7 +32,7 @@ from streamkeep_common.errors import InvalidRequestError, StreamkeepError, to_pr
 from streamkeep_common.methods import PRODUCE
 from streamkeep_common.records import CODEC_MASK, TRANSACTIONAL
 from streamkeep_common.seams import Clock, RpcError, ServerStream, Status
-from streamkeep_common.tasks import AutoResetEvent, run_halves
+from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.broker_pb2 import (
     PartitionBatch,
     ProduceRequest,
@@ -187,6 +187,7 @@ class ProduceStream:
     def __init__(self, service: ProduceService, stream: ProduceServerStream) -> None:
         self._service = service
         self._stream = stream
+        self._sender = ResponseSender(stream)
         self._to_write = AutoResetEvent()
         self._room = AutoResetEvent()
         self._budget = service.budget.open_stream(self._room.set)
@@ -206,7 +207,7 @@ class ProduceStream:
     async def run(self) -> None:
         """Serve the stream until it ends, and then drop any pending results."""
         try:
-            await run_halves(self._read(), self._write())
+            await self._sender.run(self._read(), self._write())
         finally:
             self._abandoned = True
             self._transactional.close()
@@ -327,7 +328,7 @@ class ProduceStream:
             response, charge = self._take_answers()
             if finished and self._service.closing is not None:
                 response.closing.CopyFrom(self._service.closing)
-            await send_in_time(self._stream, response)
+            await self._sender.send(response)
             self._budget.release(charge)
             if finished:
                 return

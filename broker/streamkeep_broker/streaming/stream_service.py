@@ -2,30 +2,48 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Protocol, TypeVar
+from collections.abc import Callable, Coroutine
+from typing import Any, Generic, Protocol, TypeVar
 
 from google.protobuf.message import Message
 
 from streamkeep_broker.streaming.limits import UNREAD_ANSWERS_S
 from streamkeep_common.seams import Pieces, RpcError, ServerStream, Status
 from streamkeep_common.seams.running_time import RunningTimeout
+from streamkeep_common.tasks import run_halves
 from streamkeep_proto.v1.broker_pb2 import Closing
 
 R = TypeVar("R", bound=Message)
 
 
-async def send_in_time(stream: ServerStream[Any, R], message: R | bytes | Pieces) -> None:
-    """Send a response, and raise RpcError if the client does not read it within `UNREAD_ANSWERS_S`.
+class ResponseSender(Generic[R]):
+    """Sends the responses of one stream, and ends the stream if the client stops reading them.
 
-    The limit keeps a stuck client from holding the broker's memory indefinitely.
+    A stuck client would otherwise hold the broker's memory indefinitely.
     """
-    try:
-        async with RunningTimeout(UNREAD_ANSWERS_S):
-            await stream.send(message)
-    except TimeoutError:
-        reason = f"the client has read no responses for {UNREAD_ANSWERS_S:g} s"
-        raise RpcError(Status.DEADLINE_EXCEEDED, reason) from None
+
+    def __init__(self, stream: ServerStream[Any, R]) -> None:
+        self._stream = stream
+        self._timeout = RunningTimeout(UNREAD_ANSWERS_S)
+
+    async def run(self, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]) -> None:
+        """Run the stream's reading and writing coroutines like `run_halves`.
+
+        Raises RpcError if a call of `send` has to wait for the client for `UNREAD_ANSWERS_S`.
+        """
+        try:
+            async with self._timeout:
+                self._timeout.pause()
+                await run_halves(reading, writing)
+        except TimeoutError:
+            reason = f"the client has read no responses for {UNREAD_ANSWERS_S:g} s"
+            raise RpcError(Status.DEADLINE_EXCEEDED, reason) from None
+
+    async def send(self, message: R | bytes | Pieces) -> None:
+        """Send a response. Only the writing coroutine that was passed to `run` may call this."""
+        self._timeout.restart(UNREAD_ANSWERS_S)
+        await self._stream.send(message)
+        self._timeout.pause()
 
 
 class OpenStream(Protocol):

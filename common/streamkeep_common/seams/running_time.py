@@ -75,19 +75,44 @@ class RunningClock:
 class RunningTimer:
     """Like `loop.call_later`, but time in which the process is suspended or its loop is blocked is not
     counted.
+
+    Pausing and restarting the timer is much cheaper than creating one, so it can guard every message.
     """
 
     def __init__(self, delay_s: float, callback: Callable[[], object]) -> None:
-        self._step_s = delay_s / STEPS
+        self._loop = asyncio.get_running_loop()
         self._callback = callback
-        self._step(STEPS)
+        self._timer: asyncio.TimerHandle | None = None
+        self.restart(delay_s)
+
+    def restart(self, delay_s: float) -> None:
+        """Call the callback `delay_s` from now instead. The delay must not be shorter than the last one."""
+        self._step_s, self._steps_left = delay_s / STEPS, STEPS
+        self._step_ends_s = self._loop.time() + self._step_s
+        if self._timer is None:
+            self._wait_for_step()
+
+    def pause(self) -> None:
+        """Do not call the callback unless the timer is restarted."""
+        self._steps_left = 0
 
     def cancel(self) -> None:
-        self._timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
 
-    def _step(self, left: int) -> None:
-        if left:
-            self._timer = asyncio.get_running_loop().call_later(self._step_s, self._step, left - 1)
+    def _wait_for_step(self) -> None:
+        self._timer = self._loop.call_at(self._step_ends_s, self._waited, self._step_ends_s)
+
+    def _waited(self, until_s: float) -> None:
+        self._timer = None
+        if not self._steps_left:
+            return
+        if until_s == self._step_ends_s:  # otherwise the timer was restarted meanwhile
+            self._steps_left -= 1
+            self._step_ends_s = self._loop.time() + self._step_s
+        if self._steps_left:
+            self._wait_for_step()
         else:
             self._callback()
 
@@ -99,11 +124,11 @@ class RunningTimeout:
 
     def __init__(self, delay_s: float) -> None:
         self._delay_s = delay_s
-        self._scope = asyncio.timeout(None)
 
-    async def __aenter__(self) -> None:
-        await self._scope.__aenter__()
+    async def __aenter__(self) -> RunningTimeout:
+        self._scope = await asyncio.timeout(None).__aenter__()
         self._timer = RunningTimer(self._delay_s, self._expire)
+        return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -111,5 +136,14 @@ class RunningTimeout:
         self._timer.cancel()
         await self._scope.__aexit__(kind, error, traceback)
 
+    def restart(self, delay_s: float) -> None:
+        """Expire `delay_s` from now instead. The delay must not be shorter than the last one."""
+        self._timer.restart(delay_s)
+
+    def pause(self) -> None:
+        """Do not expire unless the timeout is restarted."""
+        self._timer.pause()
+
     def _expire(self) -> None:
-        self._scope.reschedule(asyncio.get_running_loop().time())
+        if not self._scope.expired():
+            self._scope.reschedule(asyncio.get_running_loop().time())

@@ -74,3 +74,20 @@ def test_a_timeout_lets_a_resumed_process_read_what_has_arrived():
             await machine.spawn(receive())
 
     on_machine(story)
+
+
+@pytest.mark.parametrize("restart_at_s", [0.05, 0.5, 0.99, 3.0])
+@pytest.mark.parametrize("pauses", [False, True])
+def test_a_restarted_timer_waits_for_its_whole_delay_again(restart_at_s, pauses):
+    async def story(machine):
+        fired_at_s = []
+        timer = RunningTimer(1.0, lambda: fired_at_s.append(machine.clock.monotonic()))
+        if pauses:
+            timer.pause()
+        await asyncio.sleep(restart_at_s)
+        timer.restart(2.0)
+        await asyncio.sleep(10.0)
+        earlier = [1.0] if restart_at_s > 1.0 and not pauses else []
+        assert fired_at_s == pytest.approx([*earlier, restart_at_s + 2.0])
+
+    on_machine(story)

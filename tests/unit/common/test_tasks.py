@@ -14,6 +14,7 @@ from streamkeep.testing import Cluster
 from streamkeep_common.seams import RpcError
 from streamkeep_common.seams.real.network import GrpcNetwork
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_halves, start_task
+from tests.sim.simulation import run_simulation
 from tests.unit.common.seams.real_service import TALK, listening
 
 
@@ -194,3 +195,17 @@ async def test_cancelling_ends_both_halves() -> None:
     with pytest.raises(asyncio.CancelledError):
         await task
     assert sorted(ended) == ["reader", "writer"]
+
+
+@pytest.mark.parametrize("first_timeout_s", [0.5, 2.0, 9.0, None])
+@pytest.mark.parametrize("timeout_s", [2.0, None])
+def test_each_wait_for_an_event_has_its_own_timeout(first_timeout_s, timeout_s) -> None:
+    async def story(_simulation) -> None:
+        loop, event = asyncio.get_running_loop(), AutoResetEvent()
+        loop.call_later(0.25, event.set)
+        loop.call_later(20.0, event.set)
+        assert await event.wait(first_timeout_s)
+        assert await event.wait(timeout_s) is (timeout_s is None)
+        assert loop.time() == pytest.approx(20.0 if timeout_s is None else 2.25)
+
+    run_simulation(1, story)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -172,9 +172,7 @@ class FlushObserver(Protocol):
         ...
 
 
-class _Captured(NamedTuple):
-    log: FlushedLog
-    target: FlushTarget
+_Captured = tuple[FlushedLog, FlushTarget]
 
 
 class Flusher:
@@ -202,6 +200,8 @@ class Flusher:
         self._running: asyncio.Future[None] | None = None
         self._began_at = self._longest_s = self._longest_until = 0.0
         self._late = False
+        self._alarm = RunningTimer(self._stall_s, self._is_late)
+        self._alarm.pause()
         self._failed = False
         self._settled: list[asyncio.Future[None]] = []
         self._barriers: list[asyncio.Future[None]] = []
@@ -302,8 +302,8 @@ class Flusher:
         lost_unsynced = any(file.lost_unsynced for file, _ in versions)
         unread = [each for _, target in captured for each in target.unread]
         flush = Flush(files, list(directories), whole_file_system=lost_unsynced, unread=unread)
-        alarm = RunningTimer(self._stall_s, self._is_late)
-        self._carry_out(flush, partial(self._finish, captured, versions, alarm))
+        self._alarm.restart(self._stall_s)
+        self._carry_out(flush, partial(self._finish, captured, versions))
 
     def _carry_out(self, flush: Flush, finish: Callable[[asyncio.Future[None]], None]) -> None:
         """Run the flush, and call `finish` once it has succeeded or failed permanently."""
@@ -324,8 +324,10 @@ class Flusher:
         Low-priority logs are chosen only if no other log is ready. A log that is passed over gets normal
         priority for the following flush.
         """
-        captured: list[_Captured] = []
         waiting, self._waiting = self._waiting, {}
+        if len(waiting) <= LOGS_PER_FLUSH and not any(waiting.values()):
+            return self._capture(waiting)
+        captured: list[_Captured] = []
         for turn in (False, True):
             logs = [log for log, unhurried in waiting.items() if unhurried is turn]
             if captured:
@@ -335,11 +337,11 @@ class Flusher:
                 self._waiting |= dict.fromkeys(logs[LOGS_PER_FLUSH:], False)
         return captured
 
-    def _capture(self, logs: Sequence[FlushedLog]) -> list[_Captured]:
+    def _capture(self, logs: Iterable[FlushedLog]) -> list[_Captured]:
         captured = []
         for log in logs:
             try:
-                captured.append(_Captured(log, log.flush_target()))
+                captured.append((log, log.flush_target()))
                 self.backlog.begin(log)
             except OSError as error:
                 if error.errno in OUT_OF_SPACE:
@@ -357,10 +359,9 @@ class Flusher:
         self,
         captured: list[_Captured],
         versions: list[tuple[CachedFile, int]],
-        alarm: RunningTimer,
         flush: asyncio.Future[None],
     ) -> None:
-        alarm.cancel()
+        self._alarm.pause()
         self._running = None
         if flush.cancelled():  # only when the loop itself is torn down
             return

@@ -12,6 +12,7 @@ import errno
 import threading
 from collections import OrderedDict
 from collections.abc import Sequence
+from itertools import islice
 from pathlib import Path
 
 from streamkeep_common.seams import Disk, DiskFile
@@ -35,10 +36,8 @@ class FileCache:
         self._disk = disk
         self._capacity = capacity
         self._lock = threading.Lock()
-        # Open but unused files, oldest first. Files with unsynced writes have their own list.
-        self._idle: OrderedDict[CachedFile, None] = OrderedDict()
-        self._unsynced: OrderedDict[CachedFile, None] = OrderedDict()
-        self._open_files = 0
+        self._open_files: OrderedDict[CachedFile, None] = OrderedDict()
+        """The files that have a descriptor, least recently used first."""
 
     def open(self, path: Path, *, create: bool = False) -> CachedFile:
         """Return a file that opens on first use, and is created then if `create` is set.
@@ -50,7 +49,7 @@ class FileCache:
     def close_idle(self) -> None:
         """Close every descriptor that is not in use and has no unsynced writes."""
         with self._lock:
-            self._close_all_idle()
+            self._close_unused(len(self._open_files), unsynced=False)
 
     def acquire(self, file: CachedFile) -> DiskFile:
         """Return the underlying open file, which stays open until `release`."""
@@ -61,18 +60,22 @@ class FileCache:
                     raise FileClosedError(f"{file.path} was closed")
                 opened = file.opened = self._open(file)
                 file.create = False
-                self._open_files += 1
+                file.users += 1
+                self._open_files[file] = None
                 self._shrink()
             else:
-                self._take_from_lists(file)
-            file.users += 1
+                file.users += 1
+                self._open_files.move_to_end(file)
             return opened
 
     def release(self, file: CachedFile) -> None:
         """Undo one `acquire`, so that the file's descriptor may be closed when it is idle."""
         with self._lock:
             file.users -= 1
-            self._settle(file)
+            if file.closed and not file.users:
+                self._close_descriptor(file)
+            elif len(self._open_files) > self._capacity:
+                self._shrink()
 
     def mark_synced(self, file: CachedFile, version: int) -> None:
         """Record that the file's first `version` writes have been synced to disk."""
@@ -80,60 +83,42 @@ class FileCache:
             file.synced_version = max(file.synced_version, version)
             if file.synced_version == file.version:
                 file.lost_unsynced = False
-            self._settle(file)
 
     def close(self, file: CachedFile) -> None:
         """Close the descriptor as soon as it is no longer in use, even if the file is unsynced."""
         with self._lock:
             file.closed = True
-            self._settle(file)
+            if file.opened is not None and not file.users:
+                self._close_descriptor(file)
 
     def _open(self, file: CachedFile) -> DiskFile:
         try:
             return self._disk.open(file.path, create=file.create)
         except OSError as error:
-            if error.errno not in OUT_OF_DESCRIPTORS or not (self._idle or self._unsynced):
+            if error.errno not in OUT_OF_DESCRIPTORS or all(each.users for each in self._open_files):
                 raise
         # The rest of the process uses more descriptors than planned, so free some and retry.
-        self._close_all_idle()
-        self._close_one_unsynced()
+        self._close_unused(len(self._open_files), unsynced=False)
+        self._close_unused(1, unsynced=True)
         return self._disk.open(file.path, create=file.create)
 
-    def _settle(self, file: CachedFile) -> None:
-        if file.users or file.opened is None:
-            return
-        self._take_from_lists(file)
-        if file.closed:
-            self._close_descriptor(file)
-            return
-        unused = self._idle if file.synced_version == file.version else self._unsynced
-        unused[file] = None
-        self._shrink()
-
-    def _take_from_lists(self, file: CachedFile) -> None:
-        self._idle.pop(file, None)
-        self._unsynced.pop(file, None)
-
     def _shrink(self) -> None:
-        while self._open_files > self._capacity and self._idle:
-            self._close_descriptor(self._idle.popitem(last=False)[0])
-        while self._open_files > self._capacity and self._unsynced:
-            self._close_one_unsynced()
+        for unsynced in (False, True):
+            if len(self._open_files) > self._capacity:
+                self._close_unused(len(self._open_files) - self._capacity, unsynced=unsynced)
 
-    def _close_all_idle(self) -> None:
-        while self._idle:
-            self._close_descriptor(self._idle.popitem(last=False)[0])
-
-    def _close_one_unsynced(self) -> None:
-        if self._unsynced:
-            file = self._unsynced.popitem(last=False)[0]
-            file.lost_unsynced = True
+    def _close_unused(self, count: int, *, unsynced: bool) -> None:
+        """Close up to `count` unused descriptors, oldest first, of files with or without unsynced writes."""
+        unused = (each for each in self._open_files if not each.users)
+        matching = (each for each in unused if (each.synced_version != each.version) == unsynced)
+        for file in list(islice(matching, count)):
+            file.lost_unsynced |= unsynced
             self._close_descriptor(file)
 
     def _close_descriptor(self, file: CachedFile) -> None:
         assert file.opened is not None
         opened, file.opened = file.opened, None
-        self._open_files -= 1
+        del self._open_files[file]
         opened.close()
 
 

@@ -294,7 +294,7 @@ class FollowingReplica:
             leader_epoch=self._state.leader_epoch,
         )
         self._last_error_type = None
-        self._logs.request_flush(log, unhurried=self.lane is Lane.CATCH_UP)
+        self._logs.request_flush(log, unhurried=self._state.lane is Lane.CATCH_UP)
         self._observer.followed(len(frames))
         self._unacknowledged_bytes += len(frames)
         if log.settings.durability == "os" or self._unacknowledged_bytes >= EARLY_ACK_BYTES:

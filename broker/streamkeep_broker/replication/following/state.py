@@ -150,7 +150,7 @@ class FollowState:
 
         If it carried batches, the backoffs are reset.
         """
-        assert self.phase in {Phase.STARTING, Phase.FOLLOWING}
+        assert self.subscription
         self.phase = Phase.FOLLOWING
         if frames:
             self._refused.reset()

@@ -48,7 +48,7 @@ class Stream(Protocol):
 class FollowedPartition:
     """The leader's state for one follower's subscription to a partition, including its read position."""
 
-    __slots__ = ("_hello", "_id", "_stream", "cursor", "leadership", "partition")
+    __slots__ = ("_hello", "_id", "_stream", "cursor", "follower_id", "leadership", "log", "partition")
 
     def __init__(
         self,
@@ -60,15 +60,13 @@ class FollowedPartition:
         leadership: Leadership,
     ) -> None:
         self.partition = partition
+        self.log = partition.log
         self.leadership = leadership
+        self.follower_id = hello.broker_id
         self.cursor = ReadCursor()
         self._stream = stream
         self._id = subscription_id
         self._hello = hello
-
-    @property
-    def follower_id(self) -> int:
-        return self._hello.broker_id
 
     @property
     def broker_epoch(self) -> int:
@@ -77,10 +75,6 @@ class FollowedPartition:
     @property
     def answers_probes(self) -> bool:
         return self._hello.answers_probes
-
-    @property
-    def log(self) -> PartitionLog:
-        return self.partition.log
 
     @property
     def log_end_offset(self) -> int:

@@ -190,7 +190,7 @@ class PushStream:
                 if number % STARTS_AT_ONCE == 0:  # let heartbeats out, or the follower times out
                     await asyncio.sleep(0)
             for ack in request.acks:
-                self._acknowledge(ack)
+                self._acknowledge(ack, self._heard_at)
         except InvalidRequestError as error:
             raise RpcError(Status.INVALID_ARGUMENT, str(error)) from None
         for stop in request.stop:
@@ -244,13 +244,12 @@ class PushStream:
         self._to_write.set()
         return None
 
-    def _acknowledge(self, ack: FollowerAck) -> None:
+    def _acknowledge(self, ack: FollowerAck, now_s: float) -> None:
         subscription = self._session.get(ack.subscription)
         if subscription is None:
             return  # the subscription ended while this acknowledgement was in flight
         if not 0 <= ack.flushed_end_offset <= ack.log_end_offset:
             raise InvalidRequestError("the flushed end offset must be between 0 and the log end offset")
-        now_s = self._clock.monotonic()
         self._session.acknowledged(subscription, ack.log_end_offset, ack.flushed_end_offset, now_s=now_s)
         followed = subscription.source
         followed.leadership.acknowledge(
@@ -277,8 +276,10 @@ class PushStream:
             self._check(now_s)
             rest_s = self._session.end_throttling(now_s)
             response = ResponseBuilder()
-            self._add_endings(response)
-            await self._add_frames(response)
+            if self._endings:
+                self._add_endings(response)
+            if self._session.has_ready:
+                await self._add_frames(response)
             if self._watermarks_are_due or response.size_bytes:
                 self._add_watermark_updates(response)
             beat_s = self._sent_at + REPLICA_HEARTBEAT_S - self._clock.monotonic()

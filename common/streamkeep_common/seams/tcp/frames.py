@@ -47,6 +47,9 @@ class Kind(IntEnum):
     """The server's first frame, sent as soon as a client connects. It holds the listener's 16-byte id."""
 
 
+_KINDS: Final = {kind.value: kind for kind in Kind}
+
+
 class Frame(NamedTuple):
     """One frame of a connection."""
 
@@ -138,7 +141,6 @@ def _checked_kind(size: int, number: int) -> Kind:
     limit = MAX_MESSAGE_BYTES if number == Kind.MESSAGE else _LARGE_BYTES - 1
     if size > limit:
         raise FrameError(f"a frame of {size} bytes is over the limit of {limit}")
-    try:
-        return Kind(number)
-    except ValueError:
-        raise FrameError(f"unknown frame kind {number}") from None
+    if number not in _KINDS:
+        raise FrameError(f"unknown frame kind {number}")
+    return _KINDS[number]
