@@ -247,8 +247,8 @@ async def failing(stage, scale):
             raise Retry
         done[job.offset] += 1
 
-    # The limit is reached only if jobs fail faster than they return. The backoff doubles with each failure, so
-    # that also happens on a slow machine.
+    # The limit is reached only if jobs fail faster than they return. The backoff doubles with each failure,
+    # so that also happens on a slow machine.
     options = {"max_failures": None, "backoff_ms": 5_000, "max_backoff_ms": PATIENCE_S * 1_000}
     async with QueueConsumer(stage.client, stage.name, queue=stage.name, **options) as queue:
         running = asyncio.create_task(queue.run(handle, concurrency=50))

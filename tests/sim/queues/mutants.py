@@ -40,7 +40,7 @@ def apply_every_slot(self, slots, correct=Journal.replay):
 
 def free_key_on_retry(self, each, outcome, due_ms=0, correct=Dispatcher._wait):
     if due_ms and each.key:
-        self._pass_key_on(each)
+        self._pass_keys_on([each])
         each = each._replace(key=NO_KEY)
     correct(self, each, outcome, due_ms)
 

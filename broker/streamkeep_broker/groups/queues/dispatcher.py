@@ -12,7 +12,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple, Protocol
 
@@ -192,7 +192,7 @@ class Dispatcher:
         self.state.set_holder(member_id, holder._replace(settled=settlement.number))
         self.acknowledge(member_id, unpack_ranges(settlement.acknowledged))
         for each in self.held(member_id, unpack_ranges(settlement.dead)):
-            self._finish(each, "dead")
+            self._finish([each], "dead")
         for each in self.held(member_id, unpack_ranges(settlement.released)):
             self._wait(each, "released")
         for retried, delay_ms in zip(unpack_ranges(settlement.retried), settlement.delays_ms, strict=True):
@@ -200,8 +200,9 @@ class Dispatcher:
                 self._wait(each._replace(failures=each.failures + 1), "retried", now_ms + delay_ms)
 
     def acknowledge(self, member_id: str, ranges: Iterable[OffsetRange]) -> None:
-        for each in self.held(member_id, ranges):
-            self._finish(each, "acknowledged")
+        for each in ranges:
+            if held := list(self.held(member_id, [each])):
+                self._finish(held, "acknowledged")
 
     def release_except(self, member_id: str, kept: Iterable[OffsetRange]) -> None:
         """Make the records leased to the member available again, except those in `kept`.
@@ -245,25 +246,25 @@ class Dispatcher:
         self.outcomes[outcome] += each.end - each.start
         self.state.put(each._replace(state=WAITING, time_ms=due_ms))
 
-    def _finish(self, each: Range, outcome: str) -> None:
-        self.outcomes[outcome] += each.end - each.start
-        self._pass_key_on(each)
+    def _finish(self, finished: Sequence[Range], outcome: str) -> None:
+        self.outcomes[outcome] += sum(each.end - each.start for each in finished)
+        self._pass_keys_on(finished)
 
-    def _pass_key_on(self, each: Range) -> None:
-        """Remove a finished range of records.
+    def _pass_keys_on(self, finished: Sequence[Range]) -> None:
+        """Remove finished ranges of one partition's records, which must be in offset order.
 
-        In a queue ordered by key, unblock the next record with the same key.
+        In a queue ordered by key, unblock the next record with each of their keys.
         """
-        partition, start, end, *_, key = each
-        behind = self.blocked.get((partition, key))
-        if key and behind is None and partition in self._rebuilding:
-            self.state.put(each._replace(state=PARKED))
-            return
-        self.state.put(Range(partition, start, end, FINISHED))
-        if behind is not None:
-            offset, due_ms = behind[:2]
-            self._unblock(partition, key, 1)
-            self.state.put(Range(partition, offset, offset + 1, WAITING, 0, 0, due_ms, key))
+        partition = finished[0].partition
+        for start, end in _merged(finished):
+            self.state.put(Range(partition, start, end, FINISHED))
+        for each in finished:
+            if (behind := self.blocked.get((partition, each.key))) is not None:
+                offset, due_ms = behind[:2]
+                self._unblock(partition, each.key, 1)
+                self.state.put(Range(partition, offset, offset + 1, WAITING, 0, 0, due_ms, each.key))
+            elif each.key and partition in self._rebuilding:
+                self.state.put(each._replace(state=PARKED))
 
     # --- changes to the log ---
 
@@ -285,7 +286,7 @@ class Dispatcher:
         for each in self.state.between(partition, 0, log_start):
             if each.state == WAITING:
                 count += each.end - each.start
-                self._pass_key_on(each)
+                self._pass_keys_on([each])
         self.outcomes["expired"] += count
         self.state.header.expired += count
         return count
@@ -383,7 +384,7 @@ class Dispatcher:
         present = frame.offsets[first] if first < last else min(each.end, frame.next_offset)
         if present > each.start:
             self.state.header.superseded += present - each.start
-            self._finish(each._replace(end=present), "superseded")
+            self._finish([each._replace(end=present)], "superseded")
             turn.records_left -= 1
         elif each.losses < SUSPECT_LOSSES:
             self._grant(turn, next(iter(turn.rooms)), frame, frame.offsets[first:last], each)
@@ -426,8 +427,9 @@ class Dispatcher:
         while index < stop and turn.is_open:
             key = NO_KEY if keys is None else keys[index]
             due_ms = self._due_ms(frame.timestamps_ms[index]) if may_wait else 0
-            count = min(stop - index, turn.records_left) if keys is None and not may_wait else 1
+            count = 1 if may_wait else min(stop - index, turn.records_left)
             if key and (partition, key) in self.state.heads:
+                count = 1
                 self._block(partition, key, offsets[index], due_ms)
                 turn.records_left -= 1
             elif due_ms > turn.now_ms:
@@ -435,8 +437,10 @@ class Dispatcher:
                 for start, end in consecutive(offsets[index : index + count]):
                     self.state.put(Range(partition, start, end, WAITING, 0, 0, due_ms, key))
                 turn.records_left -= count
+            elif keys:
+                count = self._grant_heads(turn, partition, frame, index, count)
             else:
-                fresh = Range(partition, 0, 0, WAITING, 0, 0, 0, key)
+                fresh = Range(partition, 0, 0, WAITING)
                 count = self._grant(
                     turn, next(iter(turn.rooms)), frame, offsets[index : index + count], fresh
                 )
@@ -457,6 +461,22 @@ class Dispatcher:
             self.state.put(Range(partition, start, end, number, failures, losses, turn.now_ms, key))
         turn.grant(Grant(member_id, partition, frame, failures, losses), offsets)
         return len(offsets)
+
+    def _grant_heads(self, turn: Turn, partition: int, frame: Frame, index: int, count: int) -> int:
+        """Lease up to `count` new records of a queue ordered by key to one member, starting at position
+        `index` of the batch.
+
+        Stops at the first record whose key has an earlier unfinished record. Returns how many were leased.
+        """
+        member_id, state = next(iter(turn.rooms)), self.state
+        number, offsets, keys = self._holder(member_id).number, frame.offsets, frame.keys
+        stop = index + min(count, turn.rooms[member_id], self._limits.ranges - state.range_count)
+        end = index
+        while end < stop and (partition, keys[end]) not in state.heads:
+            state.put(Range(partition, offsets[end], offsets[end] + 1, number, 0, 0, turn.now_ms, keys[end]))
+            end += 1
+        turn.grant(Grant(member_id, partition, frame, 0, 0), offsets[index:end])
+        return end - index
 
     def _due_ms(self, timestamp_ms: int) -> int:
         """Return when a record with this timestamp may first be leased."""
@@ -509,4 +529,15 @@ class Dispatcher:
         del self._rebuilding[partition]
         for each in self.state.between(partition, 0, cursor):
             if each.state == PARKED:
-                self._pass_key_on(each)
+                self._pass_keys_on([each])
+
+
+def _merged(ranges: Sequence[Range]) -> Iterator[tuple[int, int]]:
+    """Yield the start and end of each run of adjacent ranges. The ranges must be in offset order."""
+    start = end = ranges[0].start
+    for each in ranges:
+        if each.start > end:
+            yield start, end
+            start = each.start
+        end = each.end
+    yield start, end

@@ -170,6 +170,11 @@ class QueueState:
     def _overwrite(self, row: Range) -> None:
         partition, start, end, state = row[:4]
         starts, ranges = self._ranges.get(partition) or self._ranges.setdefault(partition, ([], []))
+        if state != FINISHED and (not ranges or ranges[-1].end <= start):  # New records take this shortcut.
+            self._count(row, 1)
+            ranges.append(row)
+            starts.append(start)
+            return
         low, high = _overlap(starts, ranges, start, end)
         new = [] if state == FINISHED else [row]
         if low < high:
