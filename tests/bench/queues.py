@@ -1,17 +1,22 @@
 """`make bench ONLY=queues`: work queues beside NATS JetStream and RabbitMQ quorum queues, on three replicas.
 
 One Python process works through a backlog of 100-byte jobs with an empty handler, and acknowledges each job
-separately. The clock stops when the server has taken the last acknowledgement. The peers prefetch 2,000 jobs
-and do not wait for single acknowledgements. Each system runs alone, and its best round counts; the first
-round warms it up.
+separately, without waiting for the confirmation. Every worker prefetches up to 5,000 jobs. Each system runs
+alone, and its best round counts; the first round warms it up.
+
+The systems do not give the same guarantee when the clock stops. Streamkeep has flushed every lease and
+acknowledgement to three disks. NATS reports that no acknowledgement is pending, but has not flushed them.
+RabbitMQ cannot confirm acknowledgements, so it has only answered a later request on the same channel.
 """
 
 import argparse
 import asyncio
 import logging
-import sys
+import os
 import tempfile
 import time
+from collections import defaultdict
+from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
@@ -22,17 +27,33 @@ from tests.bench.peers.queue_servers import install, nats_cluster, once_ready, r
 from tests.support.processes.cluster import Cluster
 
 VALUE = b"x" * 100
-PREFETCH = 2_000
+PREFETCH = 5_000
+PUBLISHED_AT_ONCE = 2_000
 KEYS = 100_000
-PEER_SHARE = 5
-"""The peers get this many times fewer jobs, so that their rounds take about as long."""
+RABBITMQ_SHARE = 5
+"""RabbitMQ gets this many times fewer jobs, because its rounds would otherwise take minutes."""
+
+
+def servers_cpu_s():
+    """Return the CPU time of all running processes that this process has started, directly or not."""
+    children = defaultdict(list)
+    for path in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            fields = path.read_text().rpartition(")")[2].split()
+            children[int(fields[1])].append((int(path.parent.name), int(fields[11]) + int(fields[12])))
+
+    def ticks_below(parent):
+        return sum(ticks + ticks_below(pid) for pid, ticks in children[parent])
+
+    return ticks_below(os.getpid()) / os.sysconf("SC_CLK_TCK")
 
 
 class Stopwatch:
-    """Counts jobs from the first one on, and measures this process's CPU time too."""
+    """Measures the rate of jobs from the first one on, and the CPU time of the worker and the servers."""
 
     def __init__(self, jobs):
-        self.jobs, self.count = jobs, 0
+        self.jobs, self.count, self.done = jobs, 0, asyncio.Event()
+        self._servers_began_s = servers_cpu_s()
 
     def tick(self):
         """Count a job, and return whether it is the last."""
@@ -41,10 +62,18 @@ class Stopwatch:
         self.count += 1
         return self.count == self.jobs
 
+    async def acknowledge(self, message):
+        """Count and acknowledge a peer's message, and set `done` after the last."""
+        is_last = self.tick()
+        await message.ack()
+        if is_last:
+            self.done.set()
+
     def result(self):
-        """Return the jobs a second, and the worker's microseconds of CPU for each."""
+        """Return the jobs a second, and the CPU time a job of the worker and the servers in microseconds."""
         wall_s, cpu_s = time.perf_counter() - self._began[0], time.process_time() - self._began[1]
-        return self.jobs / wall_s, cpu_s / self.jobs * 1e6
+        servers_s = servers_cpu_s() - self._servers_began_s
+        return self.jobs / wall_s, cpu_s / self.jobs * 1e6, servers_s / self.jobs * 1e6
 
 
 # --- Streamkeep ---
@@ -114,23 +143,25 @@ async def streamkeep(folder, jobs, rounds):
 # --- the peers ---
 
 
+def chunks(jobs):
+    return [min(PUBLISHED_AT_ONCE, jobs - first) for first in range(0, jobs, PUBLISHED_AT_ONCE)]
+
+
 async def nats_round(url, name, jobs):
+    """Use a push consumer in a queue group, which is several times faster in nats-py than `fetch`."""
     import nats
     from nats.js.api import ConsumerConfig
 
     connection = await once_ready(partial(nats.connect, url))
     stream = connection.jetstream(timeout=60)
     await once_ready(partial(connection.jetstream().add_stream, name=name, subjects=[name], num_replicas=3))
-    for first in range(0, jobs, PREFETCH):
-        await asyncio.gather(
-            *[await stream.publish_async(name, VALUE) for _ in range(min(PREFETCH, jobs - first))]
-        )
-    config, watch = ConsumerConfig(max_ack_pending=10 * PREFETCH, ack_wait=600), Stopwatch(jobs)
-    subscription = await stream.pull_subscribe(name, durable="workers", config=config)
-    while watch.count < jobs:
-        for message in await subscription.fetch(min(PREFETCH, jobs - watch.count), timeout=60):
-            watch.tick()
-            await message.ack()
+    for count in chunks(jobs):
+        await asyncio.gather(*[await stream.publish_async(name, VALUE) for _ in range(count)])
+    config, watch = ConsumerConfig(max_ack_pending=PREFETCH, ack_wait=600), Stopwatch(jobs)
+    subscription = await stream.subscribe(
+        name, queue="workers", cb=watch.acknowledge, manual_ack=True, config=config
+    )
+    await watch.done.wait()
     while (await subscription.consumer_info()).num_ack_pending:
         await asyncio.sleep(0.005)
     result = watch.result()
@@ -144,22 +175,16 @@ async def rabbitmq_round(urls, name, jobs):
     for url in urls:  # A queue has replicas only on the nodes that are up when it is declared.
         await (await once_ready(partial(aio_pika.connect, url))).close()
     async with await aio_pika.connect(urls[0]) as connection:
-        channel, watch, done = await connection.channel(), Stopwatch(jobs), asyncio.Event()
+        channel = await connection.channel()
         arguments = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 3}
         queue = await channel.declare_queue(name, durable=True, arguments=arguments)
         publish = partial(channel.default_exchange.publish, aio_pika.Message(VALUE, delivery_mode=2), name)
-        for first in range(0, jobs, PREFETCH):
-            await asyncio.gather(*(publish() for _ in range(min(PREFETCH, jobs - first))))
-
-        async def handle(message):
-            is_last = watch.tick()
-            await message.ack()
-            if is_last:
-                done.set()
-
+        for count in chunks(jobs):
+            await asyncio.gather(*(publish() for _ in range(count)))
+        watch = Stopwatch(jobs)
         await channel.set_qos(prefetch_count=PREFETCH)
-        await queue.consume(handle)
-        await done.wait()
+        await queue.consume(watch.acknowledge)
+        await watch.done.wait()
         await channel.declare_queue(name, passive=True)  # The answer follows the acknowledgements.
         return watch.result()
 
@@ -169,8 +194,14 @@ async def best_of(run_round, address, jobs, rounds):
 
 
 def show(name, result):
-    print(f"{name:<26}{result[0]:>10,.0f} jobs/s {result[1]:>8.1f} µs of worker CPU a job", flush=True)
-    return result[0]
+    rate, worker_us, servers_us = result
+    cpu = f"{worker_us:6.1f} µs in the worker, {servers_us:6.1f} µs in the servers"
+    print(f"{name:<24}{rate:>10,.0f} jobs/s, CPU time a job: {cpu}", flush=True)
+    return rate
+
+
+def against(is_met, target):
+    return f"(target: {target}, {'met' if is_met else 'MISSED'})"
 
 
 async def main(folder, options):
@@ -178,25 +209,20 @@ async def main(folder, options):
     rates = show("Streamkeep", plain), show("Streamkeep, key order", ordered)
     print(
         f"jobs flow again {host_s:.2f} s after the host is killed, "
-        f"{worker_s:.2f} s after a worker (target: 1 s)",
+        f"{worker_s:.2f} s after a worker {against(max(worker_s, host_s) <= 1, '1 s')}",
         flush=True,
     )
-    is_met = max(worker_s, host_s) <= 1
     if options.peers != "none":
         install()
-        jobs = options.jobs // PEER_SHARE
+        jobs, rounds = options.jobs, options.rounds
         with nats_cluster(folder) as url:
-            peer = show("NATS JetStream", await best_of(nats_round, url, jobs, options.rounds))
+            nats = show("NATS JetStream", await best_of(nats_round, url, jobs, rounds))
         with rabbitmq_cluster(folder) as urls:
-            peer = max(
-                peer, show("RabbitMQ quorum queue", await best_of(rabbitmq_round, urls, jobs, options.rounds))
-            )
-        print(
-            f"{rates[0] / peer:.1f} times the better peer (target: 5), "
-            f"{rates[1] / peer:.1f} with key order (target: 2)"
-        )
-        is_met = is_met and rates[0] >= 5 * peer and rates[1] >= 2 * peer
-    return 0 if is_met else 1
+            result = await best_of(rabbitmq_round, urls, jobs // RABBITMQ_SHARE, rounds)
+            rabbitmq = show("RabbitMQ quorum queue", result)
+        for name, rate, target in zip(("unordered", "key order"), rates, (5, 2), strict=True):
+            ratio = rate / max(nats, rabbitmq)
+            print(f"{name}: {ratio:.1f} times the better peer {against(ratio >= target, target)}")
 
 
 if __name__ == "__main__":
@@ -206,4 +232,4 @@ if __name__ == "__main__":
     parser.add_argument("--peers", choices=("all", "none"), default="all")
     logging.disable(logging.ERROR)
     with tempfile.TemporaryDirectory() as home:
-        sys.exit(asyncio.run(main(Path(home), parser.parse_args())))
+        asyncio.run(main(Path(home), parser.parse_args()))

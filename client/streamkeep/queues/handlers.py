@@ -14,12 +14,10 @@ from functools import partial
 from typing import Any
 
 from streamkeep.queues.jobs import AnyJob, Reject, Retry
-from streamkeep.queues.member import QueueMember
+from streamkeep.queues.member import YIELD_S, QueueMember
 from streamkeep.queues.threads import Handler, HandlerThread
 from streamkeep_common.tasks import start_task
 
-YIELD_S = 0.005
-"""Handlers that never wait yield to the event loop this often, so that outcomes and heartbeats are sent."""
 CANCEL_TIMEOUT_S = 2.0
 """How long a cancelled handler may clean up before its job is released regardless."""
 

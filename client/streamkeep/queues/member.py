@@ -49,6 +49,8 @@ UNSTARTED_S = 1.0
 """A job that has waited this long without starting is released, so that another member can take it."""
 FIRST_LEASE_S = 1.0
 """How long `take` waits at least if the host did not know yet that the member wants more jobs."""
+YIELD_S = 0.005
+"""Handlers that never wait yield to the event loop this often, so that outcomes and heartbeats are sent."""
 MAINTENANCE_S = 0.25
 LETTER_RETRY_S = 1.0
 LOGS_PER_S = 10
@@ -527,7 +529,8 @@ class _Demand:
     def measure(self, round_trip_s: float, now_s: float) -> None:
         elapsed_s = now_s - self._measured_s
         if self._prefetches and elapsed_s >= round_trip_s and elapsed_s > 0:
-            self._prefetch = min(int(self.finished * 2 * round_trip_s / elapsed_s), MAX_PREFETCH)
+            ahead_s = 2 * (round_trip_s + YIELD_S)  # An outcome can wait for YIELD_S before it is sent.
+            self._prefetch = min(int(self.finished * ahead_s / elapsed_s), MAX_PREFETCH)
             self.finished, self._measured_s = 0, now_s
 
     def shrink(self, started: int) -> None:
