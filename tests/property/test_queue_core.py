@@ -9,7 +9,7 @@ from streamkeep_broker.groups.queues import journal
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Limits
 from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.journal import Journal
-from streamkeep_broker.groups.queues.state import WAITING
+from streamkeep_broker.groups.queues.state import WAITING, Cursor, Range
 from streamkeep_common.queues import pack_ranges
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
@@ -136,6 +136,13 @@ class Run:
         self.last_settlements[member] = settlement
         self.dispatcher.settle(member, settlement, self.now_ms)
 
+    def acknowledge_everything(self):
+        """Acknowledge all offsets, of which only those that the member holds may finish."""
+        member = self.rng.choice(MEMBERS)
+        for record in self.held_by(member):
+            del self.unfinished[record]
+        self.dispatcher.acknowledge(member, [(partition, 0, 10_000) for partition in PARTITIONS])
+
     def resend(self):
         for member, settlement in self.last_settlements.items():
             self.dispatcher.settle(member, settlement, self.now_ms)
@@ -237,6 +244,7 @@ WEIGHTS = {
     Run.produce: 4,
     Run.lease: 8,
     Run.settle: 6,
+    Run.acknowledge_everything: 1,
     Run.resend: 1,
     Run.settle_foreign_records: 1,
     Run.reconnect: 1,
@@ -258,6 +266,21 @@ def test_the_dispatcher_agrees_with_the_model(first_seed, monkeypatch):
         for operation in run.rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=150):
             operation(run)
         run.drain()
+
+
+@pytest.mark.parametrize("remove", [Dispatcher.expire, Dispatcher.reset, Dispatcher.truncate])
+@pytest.mark.parametrize(("step", "most_rows"), [(2, 1), (2**24, 8)])
+def test_many_waiting_records_are_removed_in_a_few_rows(remove, step, most_rows):
+    """A row for each of 100,000 ranges would block the broker for seconds. A row's length has 32 bits."""
+    state, end = Journal().state, 1_000 * step
+    dispatcher = Dispatcher(QueueDefinition(), state)
+    state.set_cursor(0, Cursor(end))
+    for offset in range(0, end, step):
+        state.put(Range(0, offset, offset + 1, WAITING))
+    state.clear_change()
+    remove(dispatcher, 0, end if remove is Dispatcher.expire else Cursor(0))
+    assert state.range_count == 0
+    assert len(state.change().states) <= most_rows
 
 
 def test_a_change_that_could_not_be_appended_stays_pending():

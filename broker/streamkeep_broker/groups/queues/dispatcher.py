@@ -12,13 +12,12 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple, Protocol
 
 from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.state import (
-    FINISHED,
     NO_CURSOR,
     NO_HOLDER,
     NO_KEY,
@@ -200,9 +199,10 @@ class Dispatcher:
                 self._wait(each._replace(failures=each.failures + 1), "retried", now_ms + delay_ms)
 
     def acknowledge(self, member_id: str, ranges: Iterable[OffsetRange]) -> None:
-        for each in ranges:
-            if held := list(self.held(member_id, [each])):
-                self._finish(held, "acknowledged")
+        if (holder := self.state.holders.get(member_id)) is not None:
+            for each in ranges:
+                for run in self._runs_in_state(holder.number, *each):
+                    self._finish(run, "acknowledged")
 
     def release_except(self, member_id: str, kept: Iterable[OffsetRange]) -> None:
         """Make the records leased to the member available again, except those in `kept`.
@@ -246,19 +246,25 @@ class Dispatcher:
         self.outcomes[outcome] += each.end - each.start
         self.state.put(each._replace(state=WAITING, time_ms=due_ms))
 
-    def _finish(self, finished: Sequence[Range], outcome: str) -> None:
-        self.outcomes[outcome] += sum(each.end - each.start for each in finished)
-        self._pass_keys_on(finished)
+    def _runs_in_state(self, state: int, partition: int, start: int, end: int) -> list[list[Range]]:
+        """Return the runs of neighbouring ranges between two offsets that are in `state`, last first.
 
-    def _pass_keys_on(self, finished: Sequence[Range]) -> None:
-        """Remove finished ranges of one partition's records, which must be in offset order.
+        Finishing a run can unblock records inside a later run's extent, so the later one must go first.
+        """
+        return [run for run in reversed(self.state.runs(partition, start, end)) if run[0].state == state]
+
+    def _finish(self, run: Sequence[Range], outcome: str) -> None:
+        self.outcomes[outcome] += sum(each.end - each.start for each in run)
+        self._pass_keys_on(run)
+
+    def _pass_keys_on(self, run: Sequence[Range]) -> None:
+        """Remove a run of neighbouring ranges whose records have finished.
 
         In a queue ordered by key, unblock the next record with each of their keys.
         """
-        partition = finished[0].partition
-        for start, end in _merged(finished):
-            self.state.put(Range(partition, start, end, FINISHED))
-        for each in finished:
+        partition = run[0].partition
+        self.state.remove(run)
+        for each in run:
             if (behind := self.blocked.get((partition, each.key))) is not None:
                 offset, due_ms = behind[:2]
                 self._unblock(partition, each.key, 1)
@@ -283,10 +289,9 @@ class Dispatcher:
         if log_start > self._log_starts.get(partition, 0):
             self._log_starts[partition] = log_start
             count += self._expire_blocked(partition, log_start)
-        for each in self.state.between(partition, 0, log_start):
-            if each.state == WAITING:
-                count += each.end - each.start
-                self._pass_keys_on([each])
+        for run in self._runs_in_state(WAITING, partition, 0, log_start):
+            count += sum(each.end - each.start for each in run)
+            self._pass_keys_on(run)
         self.outcomes["expired"] += count
         self.state.header.expired += count
         return count
@@ -314,8 +319,8 @@ class Dispatcher:
         self._cut(partition, 0, cursor)
 
     def _cut(self, partition: int, offset: int, cursor: Cursor) -> None:
-        for each in self.state.between(partition, offset, _END):
-            self.state.put(Range(partition, each.start, each.end, FINISHED))
+        for run in reversed(self.state.runs(partition, offset, _END)):
+            self.state.remove(run)
         self.state.set_cursor(partition, cursor)
         for (number, key), behind in list(self.blocked.items()):
             if number == partition:
@@ -527,17 +532,5 @@ class Dispatcher:
             self._rebuilding[partition] = frame.next_offset
             turn.records_left -= 1 + len(frame.offsets) // 4  # This is less work than leasing.
         del self._rebuilding[partition]
-        for each in self.state.between(partition, 0, cursor):
-            if each.state == PARKED:
-                self._pass_keys_on([each])
-
-
-def _merged(ranges: Sequence[Range]) -> Iterator[tuple[int, int]]:
-    """Yield the start and end of each run of adjacent ranges. The ranges must be in offset order."""
-    start = end = ranges[0].start
-    for each in ranges:
-        if each.start > end:
-            yield start, end
-            start = each.start
-        end = each.end
-    yield start, end
+        for run in self._runs_in_state(PARKED, partition, 0, cursor):
+            self._pass_keys_on(run)

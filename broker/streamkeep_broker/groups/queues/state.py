@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from heapq import heappush
-from itertools import accumulate
+from itertools import accumulate, groupby
 from operator import add, sub
 from typing import NamedTuple
 
@@ -148,12 +148,24 @@ class QueueState:
             found[-1] = found[-1]._replace(end=end)
         return found
 
+    def runs(self, partition: int, start: int, end: int) -> list[list[Range]]:
+        """Return the ranges between two offsets, grouped into runs of neighbours with the same state.
+
+        A run ends at every multiple of 2**31 offsets, so that its extent fits into one stored row.
+        """
+        found = self.between(partition, start, end)
+        return [list(run) for _, run in groupby(found, key=lambda each: (each.state, each.start >> 31))]
+
     # --- modifications ---
 
     def put(self, row: Range) -> None:
         """Set the state of the offsets in `row`, replacing any earlier state."""
         self._new_rows.append(row)
         self._overwrite(row)
+
+    def remove(self, run: Sequence[Range]) -> None:
+        """Mark the records of a run of neighbouring ranges as finished. See `runs`."""
+        self.put(Range(run[0].partition, run[0].start, run[-1].end, FINISHED))
 
     def set_cursor(self, partition: int, cursor: Cursor) -> None:
         """Set the queue's read position in a partition, or remove it if `cursor` is NO_CURSOR."""
