@@ -24,6 +24,7 @@ from streamkeep_broker.services.fetch import FetchService
 from streamkeep_broker.services.hosts import Hosts
 from streamkeep_broker.services.load import LoadService
 from streamkeep_broker.services.log_dirs import LogDirsService
+from streamkeep_broker.services.mirror_append import MirrorAppendService
 from streamkeep_broker.services.offsets import OffsetsService
 from streamkeep_broker.services.produce import ProduceService
 from streamkeep_broker.services.producers import ProducersService
@@ -92,11 +93,12 @@ class BrokerServices:
         self._members = Members(self.hosts.groups)
         self.load = LoadService()
         self.metrics.watch_load(self.load)
+        self.metrics.watch_mirrors(self._mirror_append.lag_by_link)
         self.metrics.watch_groups(self.hosts.lag_monitor)
         self.metrics.watch_queues(self.hosts.groups)
 
     def _assemble_streams(self) -> None:
-        """Create the services of the produce, fetch and replication streams."""
+        """Create the services of the produce, fetch, mirror and replication streams."""
         self.produce = ProduceService(
             partitions=self.partitions,
             hosts=self.hosts.transaction_calls,
@@ -114,6 +116,9 @@ class BrokerServices:
             unconfirmed=lambda: self.session.unconfirmed,
             observer=self.metrics,
             access=self.access,
+        )
+        self._mirror_append = MirrorAppendService(
+            partitions=self.partitions, budget=self.budget, clock=self.clock, access=self.access
         )
         self._replicate = ReplicateService(
             partitions=self.partitions,
@@ -142,6 +147,7 @@ class BrokerServices:
             QueuesService(self.hosts.groups).service(),
             self.hosts.transaction_service,
             self.hosts.restore_point_service,
+            self._mirror_append.service(),
             replication_service(replicate=self._replicate, hashes=hashes),
             *further,
         )
@@ -174,7 +180,7 @@ class BrokerServices:
     def close(self, stopping: ShuttingDownError, coordinators: Sequence[str]) -> None:
         """Make every stream respond to the requests it has accepted and then close."""
         closing = Closing(error=to_proto(stopping), coordinators=coordinators)
-        for service in (self.produce, self._fetch, self._replicate):
+        for service in (self.produce, self._fetch, self._mirror_append, self._replicate):
             service.close(closing)
         self.hosts.group_service.close(stopping)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
 from streamkeep_broker.groups.host import GroupHost
@@ -141,6 +141,19 @@ class BrokerMetrics:
     def watch_queues(self, host: GroupHost) -> None:
         """Export the state of the hosted work queues at every scrape."""
         QueueMetrics(self._metrics, host)
+
+    def watch_mirrors(self, lag_by_link: Callable[[], Mapping[str, float]]) -> None:
+        """Export the lag of each mirror link at every scrape."""
+        lag = self._metrics.gauge(
+            "mirror_lag_seconds", "Age of the link's latest restore point in the mirrors led here", ("link",)
+        )
+
+        def refresh() -> None:
+            lag.clear()
+            for link, lag_s in lag_by_link().items():
+                lag.labels(link).set(lag_s)
+
+        self._metrics.before_render(refresh)
 
     def watch_directories(self, directories: Sequence[LogDirectory]) -> None:
         """Export the free space and state of each log directory."""

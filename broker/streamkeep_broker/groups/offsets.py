@@ -35,6 +35,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import ClusterImage
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
+from streamkeep_common.mirroring import check_mirror_version
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
 
@@ -76,6 +77,9 @@ def commit(
             deletes = negative_deletes and item.offset < 0
             try:
                 _check_offset(image, partition, PartitionOffset() if deletes else item)
+                if topic.mirror_version:
+                    known = image.topics[topic.topic_id]
+                    check_mirror_version(known.name, known.mirror_version, topic.mirror_version)
                 if member is not None and (partition in group.holders or not accepts_unowned):
                     _check_holds(group, member, partition, member_epoch)
                 if unstable:

@@ -23,6 +23,7 @@ from streamkeep_broker.log.compaction.replacement import (
     order_replacement,
     withdraw_order,
 )
+from streamkeep_broker.log.cut_epoch import write_cut_epoch
 from streamkeep_broker.log.directories.open_directory import OpenDirectory, checkpoint_of
 from streamkeep_broker.log.directories.partition_name import DAMAGED_SUFFIX
 from streamkeep_broker.log.full_truncation import order_full_truncation
@@ -61,13 +62,21 @@ class LogRebuilder:
         self._recover = recover
         self._running: dict[PartitionLog, asyncio.Task[None]] = {}
 
-    async def truncate(self, log_dir: OpenDirectory, log: PartitionLog, offset: int) -> None:
+    async def truncate(
+        self, log_dir: OpenDirectory, log: PartitionLog, offset: int, *, keeps_copied: bool
+    ) -> None:
         """Truncate the log so that no batch extends past `offset`. See `LogManager.truncate`."""
-        await self._carry_out(log_dir, log, partial(self._truncate, log_dir, log, offset))
+        await self._carry_out(
+            log_dir, log, partial(self._truncate, log_dir, log, offset, keeps_copied=keeps_copied)
+        )
 
     async def truncate_fully(self, log_dir: OpenDirectory, log: PartitionLog, offset: int) -> None:
         """Discard the whole log and restart it, empty, at `offset`. See `LogManager.truncate_fully`."""
         await self._carry_out(log_dir, log, partial(self._truncate_fully, log_dir, log, offset))
+
+    async def record_cut(self, log_dir: OpenDirectory, log: PartitionLog, leader_epoch: int) -> None:
+        """Durably record the latest cut that a mirror's log has applied. See `LogManager.record_cut`."""
+        await self._carry_out(log_dir, log, partial(self._record_cut, log_dir, log, leader_epoch))
 
     async def quarantine(self, log_dir: OpenDirectory, log: PartitionLog) -> None:
         """Move a damaged log's files aside and restart the log empty. See `LogManager.quarantine`."""
@@ -140,7 +149,9 @@ class LogRebuilder:
 
     # --- the changes ---
 
-    async def _truncate(self, log_dir: OpenDirectory, log: PartitionLog, offset: int) -> None:
+    async def _truncate(
+        self, log_dir: OpenDirectory, log: PartitionLog, offset: int, *, keeps_copied: bool
+    ) -> None:
         log.check_no_defects()
         if offset < log.log_start_offset:  # retention may have moved it meanwhile
             raise OffsetOutOfRangeError(f"cannot truncate {log!r} to offset {offset}, below its log start")
@@ -148,9 +159,9 @@ class LogRebuilder:
             return
         cut = await self._find_truncation_point(log_dir, log, offset)
         _warn_of_loss(log, cut.end_offset)
-        if cut.end_offset < log.compacted.compacted_end:
-            # This happens only after an unclean election. The truncated records superseded older ones, which
-            # compaction has already removed.
+        if cut.end_offset < (log.compacted.cleaned_end if keeps_copied else log.compacted.compacted_end):
+            # This happens only after an unclean election or a cut. The truncated records superseded older
+            # ones, which compaction has already removed.
             await self._truncate_fully(log_dir, log, log.log_start_offset)
             return
         lowered = Checkpoint._make(min(known, cut.end_offset) for known in checkpoint_of(log))
@@ -178,6 +189,13 @@ class LogRebuilder:
             await self._sync_names(log_dir, log)
         lowered = Checkpoint(min(log.log_start_offset, offset), 0, 0)
         await self._rebuild(log_dir, log, lowered, partial(_order_full_truncation, self._disk, log, offset))
+
+    async def _record_cut(self, log_dir: OpenDirectory, log: PartitionLog, leader_epoch: int) -> None:
+        try:
+            await log_dir.volume.run_blocking(partial(write_cut_epoch, self._disk, log.path, leader_epoch))
+        except OSError as error:
+            raise log_dir.write_failed(error) from error
+        log.cut_epoch = leader_epoch
 
     async def _sync_names(self, log_dir: OpenDirectory, log: PartitionLog) -> None:
         """Make earlier segment deletions durable before the log start offset is lowered.

@@ -309,17 +309,22 @@ class LogManager:
             raise log_dir.write_failed(error) from error
         log_dir.wrote(log, len(frames))
 
-    async def truncate(self, log: PartitionLog, offset: int) -> None:
+    async def truncate(self, log: PartitionLog, offset: int, *, keeps_copied: bool = False) -> None:
         """Truncate the log so that no frame extends past `offset`.
 
         Truncating below the high watermark lowers it and is logged as data loss. After a power failure the
         log is unchanged, truncated or partly truncated. Appends are rejected while the truncation runs, and
         it continues even if the caller is cancelled.
 
+        A log that is compacted beyond `offset` is emptied instead. With `keeps_copied`, which is for mirrors,
+        only this replica's own compaction counts, and not batches that arrived already compacted.
+
         Raises StorageFailedError, DiskFullError, CorruptLogError (also if the log has defects), or
         OffsetOutOfRangeError if `offset` is below the log start offset.
         """
-        await self._rebuilder.truncate(self._logs.open_directory_of(log), log, offset)
+        await self._rebuilder.truncate(
+            self._logs.open_directory_of(log), log, offset, keeps_copied=keeps_copied
+        )
 
     async def truncate_fully(self, log: PartitionLog, offset: int) -> None:
         """Discard the whole log and restart it, empty, at `offset`.
@@ -327,6 +332,13 @@ class LogManager:
         The change is atomic across a power failure. Raises StorageFailedError or DiskFullError.
         """
         await self._rebuilder.truncate_fully(self._logs.open_directory_of(log), log, offset)
+
+    async def record_cut(self, log: PartitionLog, leader_epoch: int) -> None:
+        """Durably record that a mirror's log has applied all cuts up to this leader epoch (0 = none).
+
+        Raises StorageFailedError or DiskFullError.
+        """
+        await self._rebuilder.record_cut(self._logs.open_directory_of(log), log, leader_epoch)
 
     async def quarantine(self, log: PartitionLog) -> None:
         """Move a damaged log's files aside, and restart the log, empty, at offset 0.

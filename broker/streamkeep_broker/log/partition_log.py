@@ -179,9 +179,12 @@ class PartitionLog:
         "_worker",
         "cleaning",
         "compacted",
+        "compaction_limit",
+        "cut_epoch",
         "flushed_end_offset",
         "high_watermark",
         "is_disk_behind",
+        "is_mirror",
         "leader_epochs",
         "log_end_offset",
         "log_start_offset",
@@ -205,6 +208,12 @@ class PartitionLog:
     flushed_end_offset: int
     log_end_offset: int
     compacted: Extent
+    cut_epoch: int | None
+    """The leader epoch of the latest cut that was applied, or None if the log was never a mirror."""
+    is_mirror: bool
+    """Whether the log is a copy from another cluster. Retention limits do not apply to such a log."""
+    compaction_limit: int
+    """The offset below which a mirror may be compacted. The records above it may be cut by a failover."""
     leader_epochs: LeaderEpochs
     producers: ProducerStates
     is_disk_behind: Callable[[], bool]
@@ -240,6 +249,8 @@ class PartitionLog:
         self.settings = settings
         self.owner: LogOwner = NoOwner()
         self.cleaning = CleaningState()
+        self.is_mirror = False
+        self.compaction_limit = 0
         self.is_disk_behind = is_disk_behind
         self._disk = disk
         self._files = files
@@ -270,6 +281,7 @@ class PartitionLog:
         self._reader = LogReader(self._disk, self._worker, self._recent)
         self._defects = recovered.defects
         self.compacted = recovered.compacted
+        self.cut_epoch = recovered.cut_epoch
         self._is_extent_unsaved = False
         self._failure = ""
         self._refused = ""
@@ -642,15 +654,15 @@ class PartitionLog:
     def take_unneeded_segments(self, now_ms: int, *, retains: bool = True) -> list[RemovedSegment]:
         """Remove and return the segments that are past retention or below the log start offset.
 
-        The log start offset advances past them. Retention limits are ignored if `retains` is false or the
-        topic is only compacted. A corrupt log keeps all its segments, so that they can be inspected.
+        The log start offset advances past them. Retention limits are ignored if `retains` is false, the
+        topic is only compacted, or the log is a mirror. A corrupt log keeps all its segments for inspection.
 
         The files stay on disk, because recovery may still need them to rebuild producer state. Before
         deleting them, the caller must flush the log if `needs_flush` is true, and checkpoint the log start
         offset.
         """
         count = 0
-        retains = retains and self.settings.deletes
+        retains = retains and self.settings.deletes and not self.is_mirror
         if not self._defects and not self._refused and not self.cleaning.is_swapping:
             count = count_unneeded(
                 self._segments.all,

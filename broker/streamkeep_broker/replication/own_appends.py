@@ -51,6 +51,8 @@ def append_marker(
     pending, log, leadership = AwaitedAppend(), partition.log, partition.leadership
     if producer_id < 1 or producer_epoch < 1:
         partition.refuse(pending, InvalidRequestError("a marker's producer id and epoch must be at least 1"))
+    elif leadership is not None and partition.drops_marker(producer_id):
+        leadership.wait_for_log_end(pending)
     elif leadership is not None and log.producers.has_reached(producer_id, producer_epoch):
         leadership.wait(pending, log.producers.by_id[producer_id].batches[0].next_offset)
         leadership.check_waiters()

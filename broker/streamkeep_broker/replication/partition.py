@@ -13,6 +13,7 @@ from typing import Protocol
 
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_broker.mirroring.state import PartitionMirror, first_local_offset
 from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
 from streamkeep_broker.replication.positions import check_position, check_watermark_known
@@ -26,6 +27,7 @@ from streamkeep_common.errors import (
     UnknownLeaderEpochError,
 )
 from streamkeep_common.image import BrokerImage, PartitionImage
+from streamkeep_common.mirroring import read_only_error
 from streamkeep_common.records.check import ConvertedRecords
 from streamkeep_common.seams import Clock
 from streamkeep_common.settings import TopicSettings
@@ -108,6 +110,8 @@ class Partition:
         """The leader's state, or None while this replica does not lead."""
         self.is_internal = False
         """Whether only brokers may write to the partition."""
+        self.mirror: PartitionMirror | None = None
+        """The mirror state, or None if the topic has never been mirrored or frozen."""
         self.is_truncating = False
         """Whether the follower is truncating the log or is about to."""
         self.produced_bytes = self.fetched_bytes = 0
@@ -203,6 +207,13 @@ class Partition:
         if self.leads:
             self._readers.notify_image_changed()
 
+    def set_mirror(self, mirror: PartitionMirror) -> None:
+        """Adopt the topic's mirror state. Call `apply` next, because a new state has a new leader epoch."""
+        if self.mirror is None or self.mirror.record.version != mirror.record.version:
+            self.log.compaction_limit = 0  # a cut may have voided the restore point
+        self.mirror = mirror
+        self.log.is_mirror = mirror.is_mirror
+
     def _is_in_sync(self, image: PartitionImage, brokers: Mapping[int, BrokerImage]) -> bool:
         own = brokers.get(self._broker_id)
         return own is not None and not own.fenced and self._broker_id in image.isr
@@ -256,10 +267,23 @@ class Partition:
             on_watermark=self._readers.notify_moved,
             on_isr_due=lambda: self.on_isr_due(self),
         )
+        if self.mirror is not None:
+            self._lead_mirrored(self.leadership, self.mirror)
         if self._failure is not None:
             self.leadership.storage_failed(self._failure)
         self.leadership.advance()
         self._notify_leadership_changed()
+
+    def _lead_mirrored(self, leadership: Leadership, mirror: PartitionMirror) -> None:
+        """Prepare a new leader epoch of a topic that is, or once was, a mirror or frozen.
+
+        Copied producers are forgotten at every election, because recovery and replication rebuild their state
+        from the log.
+        """
+        leadership.frozen = mirror.record if mirror.is_frozen else None
+        if mirror.promotion is not None and not mirror.is_mirror:
+            copied = self.log.epoch_end(mirror.promotion.leader_epoch - 1)
+            self.log.producers.forget_before(first_local_offset(mirror.promotion, copied))
 
     def change_settings(self, settings: TopicSettings) -> None:
         """Apply new topic settings.
@@ -308,9 +332,25 @@ class Partition:
             leadership.append(batch, payload, pending, is_own=is_own, converted=converted)
 
     def check_clients_may_write(self) -> None:
-        """Raise InternalTopicError if only brokers may write to the partition."""
+        """Raise InternalTopicError or ReadOnlyTopicError if only brokers or a mirror link may write.
+
+        A frozen partition passes this check, because its leader still answers retries of stored batches.
+        """
         if self.is_internal:
             raise InternalTopicError(f"clients cannot write to {self.name}")
+        if self.mirror is not None and self.mirror.is_mirror:
+            raise read_only_error(self.log.topic, self.mirror.record)
+
+    def drops_marker(self, producer_id: int) -> bool:
+        """Return whether a transaction marker for this local producer must be answered without being stored.
+
+        A mirror's log must stay identical to its source's. A frozen log stores only the markers that end its
+        open transactions, so that its end is final once none is open.
+        """
+        mirror = self.mirror
+        if mirror is None:
+            return False
+        return mirror.is_mirror or (mirror.is_frozen and producer_id not in self.log.transactions.open)
 
     def refuse(self, pending: PendingAppend, error: StreamkeepError) -> None:
         """Reject an append with `error`. Its result is delivered in order, after those of earlier appends."""
@@ -434,10 +474,12 @@ class Partition:
         """Advance the log start to `before_offset`, or to the high watermark if that is -1. It never moves
         back.
 
-        Raises OffsetOutOfRangeError for an offset past the high watermark, and InternalTopicError for an
-        internal topic.
+        Raises OffsetOutOfRangeError for an offset past the high watermark, InternalTopicError for an
+        internal topic, and ReadOnlyTopicError for a topic that is not writable.
         """
         self.check_clients_may_write()
+        if self.mirror is not None and self.mirror.is_frozen:
+            raise read_only_error(self.log.topic, self.mirror.record)
         log = self.log
         target = log.high_watermark if before_offset == -1 else before_offset
         if not 0 <= target <= log.high_watermark:
@@ -445,8 +487,12 @@ class Partition:
                 f"records of {self.name} can be deleted up to its high watermark {log.high_watermark}, "
                 f"not to {before_offset}"
             )
-        if target > log.log_start_offset:
-            log.delete_records(target)
+        self.advance_log_start(target)
+
+    def advance_log_start(self, offset: int) -> None:
+        """Move the log start forward to `offset`, which must not exceed the high watermark."""
+        if offset > self.log.log_start_offset:
+            self.log.delete_records(offset)
             if self.leadership is not None:
                 self.leadership.notify_followers()
             self._readers.notify_moved()

@@ -17,6 +17,8 @@ from typing import Protocol
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.manager import LogManager, RemovalPendingError
 from streamkeep_broker.log.partition_log import Key, PartitionLog
+from streamkeep_broker.mirroring.cuts import Cutter
+from streamkeep_broker.mirroring.state import MirrorIndex
 from streamkeep_broker.replication.damaged_replica_reset import DamagedReplicaReset
 from streamkeep_broker.replication.hints import leader_hint, not_hosted_error
 from streamkeep_broker.replication.image_changes import (
@@ -93,6 +95,8 @@ class Partitions:
             on_end=self._rehost,
             on_failure=on_failure,
         )
+        self._mirrors = MirrorIndex()
+        self._cutter = Cutter(logs, clock=clock, on_end=self._rehost, on_failure=on_failure)
         self._image = ClusterImage()
         self._partitions: dict[Key, Partition] = {}
         self._failed: dict[Key, StreamkeepError] = {}
@@ -286,7 +290,7 @@ class Partitions:
         """Make the replica a leader or a follower, as the partition's metadata says.
 
         A damaged replica may be kept from either role. If other replicas have its data, its log is emptied so
-        that it can be replicated again.
+        that it can be replicated again. A mirror's replica takes neither role until it has applied its cuts.
         """
         hint = leader_hint(self._image, image)
         self._reports.image_changed(partition, image)
@@ -297,11 +301,19 @@ class Partitions:
             self._withheld[partition.log.key] = None
         elif image.leader == self._broker_id:
             self._logs.forget_loss(partition.log)
-        partition.apply(part, hint, brokers=self._image.brokers)
+        mirror = self._mirrors.find(self._image.topics[image.topic_id], image.partition)
+        if mirror is not None:
+            partition.set_mirror(mirror)
+        is_cut_due = mirror is not None and self._cutter.is_due(partition.log, mirror)
+        partition.apply(part._replace(leader=0) if is_cut_due else part, hint, brokers=self._image.brokers)
         if trouble.may_be_reset and image.leader and not self._logs.directory_of(partition.log).is_offline:
             self._following.leave(partition, None)
             partition.end_readers(self._not_hosted_here(image))
             self._replica_reset.begin(partition.log)
+        elif mirror is not None and is_cut_due:
+            self._following.leave(partition, None if image.leader == self._broker_id else hint)
+            if partition.log.key not in self._withheld:
+                self._cutter.begin(partition, mirror.cuts)
         elif image.leader == self._broker_id or hint is None or trouble.must_not_follow:
             self._following.leave(partition, hint)
         else:
@@ -411,8 +423,9 @@ class Partitions:
             partition.resign(error)
 
     async def stop(self) -> None:
-        """Stop creating the logs of new replicas, and cancel the resets of damaged ones."""
+        """Stop creating the logs of new replicas, and cancel cuts and the resets of damaged replicas."""
         self._pending_logs.clear()
+        await self._cutter.stop()
         await self._replica_reset.stop()
 
     def _not_hosted_here(self, image: PartitionImage) -> NotLeaderError:

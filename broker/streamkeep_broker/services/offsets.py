@@ -26,6 +26,7 @@ from streamkeep_common.records import unpack_header
 from streamkeep_common.seams import CallInfo, RpcError, Status
 from streamkeep_proto.v1.broker_pb2 import (
     BY_TIMESTAMP,
+    COMPACTED_END,
     EARLIEST,
     EPOCH_END,
     ISOLATION_UNSPECIFIED,
@@ -143,6 +144,8 @@ async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int
     if item.position == EPOCH_END:
         epoch, end_offset = log.epoch_end(item.epoch)
         return FoundOffset(end_offset, -1, epoch)
+    if item.position == COMPACTED_END:
+        return FoundOffset(log.compacted.compacted_end, -1, 0)
     if item.position == BY_TIMESTAMP:
         found = await log.find_timestamp(item.timestamp_ms, committed=committed)
         return found if found is not None and found.offset < log.high_watermark else None

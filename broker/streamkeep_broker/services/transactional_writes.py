@@ -167,7 +167,7 @@ async def abort_overtaken(partitions: Partitions, hosts: TransactionHosts, clock
         overtaken = [
             (producer_id, transaction.producer_epoch, partition.name)
             for partition in partitions
-            if partition.leads
+            if partition.leads and not partition.log.is_mirror  # those are another cluster's transactions
             for producer_id, transaction in partition.log.transactions.open.items()
             if transaction.first_offset < partition.log.log_start_offset
         ]

@@ -152,10 +152,11 @@ class Cleaner:
     def _due(self, log: PartitionLog, now_ms: int, *, waits: bool) -> Due | None:
         settings = log.settings
         sealed = log.sealed_segments()
+        stable_offset = min(log.transactions.stable_end(log.high_watermark), log.flushed_end_offset)
         count = count_cleanable(
             sealed,
             log.largest_timestamp_ms,
-            stable_offset=min(log.transactions.stable_end(log.high_watermark), log.flushed_end_offset),
+            stable_offset=min(stable_offset, log.compaction_limit) if log.is_mirror else stable_offset,
             now_ms=now_ms,
             min_compaction_lag_ms=settings.min_compaction_lag_ms,
         )

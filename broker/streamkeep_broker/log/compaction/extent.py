@@ -40,7 +40,7 @@ class Extent(NamedTuple):
     """The offset below which compaction, on any replica, may have removed records or used them to supersede
     others.
 
-    Everything below it was committed.
+    Everything below it was committed, except in a mirror, which copies batches that its source compacted.
     """
 
     def merged(self, other: Extent) -> Extent:

@@ -222,6 +222,18 @@ class ProducerStates:
         """Restore a producer from a snapshot."""
         self._states[producer_id] = state
 
+    def forget_before(self, offset: int) -> None:
+        """Forget the batches and markers below `offset`, and the producers that have no others.
+
+        This is for a promoted mirror, whose earlier batches came from another cluster's producers with the
+        same ids. A producer with an open transaction is kept, so that the transaction can be aborted.
+        """
+        for producer_id, state in list(self._states.items()):
+            if later := [batch for batch in state.batches if batch.base_offset >= offset]:
+                state.batches = later
+            elif producer_id not in self.transactions.open:
+                del self._states[producer_id]
+
     def expire(self, now_ms: int, expiration_ms: int) -> None:
         """Forget the producers whose last batch was appended more than `expiration_ms` ago, except those
         with an open transaction."""

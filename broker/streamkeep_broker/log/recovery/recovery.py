@@ -13,6 +13,7 @@ from pathlib import Path
 
 from streamkeep_broker.log.compaction.extent import NEVER, Extent, recover_extent
 from streamkeep_broker.log.compaction.replacement import finish_replacement
+from streamkeep_broker.log.cut_epoch import read_cut_epoch
 from streamkeep_broker.log.full_truncation import finish_full_truncation
 from streamkeep_broker.log.leader_epochs import LeaderEpochs
 from streamkeep_broker.log.producers.producer_states import ProducerStates
@@ -46,6 +47,8 @@ class RecoveredLog:
     closed_offset: int = -1
     """The log end offset at which valid state was saved on close, or -1 if there is no such state."""
     compacted: Extent = NEVER
+    cut_epoch: int | None = None
+    """The leader epoch of the latest cut that was applied, or None if the log was never a mirror."""
     defects: list[Defect] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     """Messages for the server's log about the problems found and the repairs made."""
@@ -210,8 +213,10 @@ class _Recovery:
             self._disk, self._path, self._segments, scanned=self._states.compacted, notes=self._findings.notes
         )
         # The checkpoint may predate a compaction pass. Consumers that stopped at its high watermark would
-        # miss the latest values of some keys.
-        committed_end = max(self._checkpoint.high_watermark, compacted.compacted_end)
+        # miss the latest values of some keys. A mirror may hold compacted batches that it never committed.
+        cut_epoch = read_cut_epoch(self._disk, self._path)
+        compacted_end = compacted.compacted_end if cut_epoch is None else compacted.cleaned_end
+        committed_end = max(self._checkpoint.high_watermark, compacted_end)
         return RecoveredLog(
             path=self._path,
             segments=self._segments,
@@ -223,6 +228,7 @@ class _Recovery:
             names_unsynced=self._names_unsynced,
             closed_offset=self._closed_offset,
             compacted=compacted,
+            cut_epoch=cut_epoch,
             defects=self._findings.defects,
             notes=self._findings.notes,
         )

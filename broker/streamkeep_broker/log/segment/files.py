@@ -12,6 +12,7 @@ compaction-copied                   the same, for frames that were copied from a
 *.cleaned                           compaction output that is not swapped in yet
 replace-segments                    an order to swap that output in (see `compaction.replacement`)
 begin-anew                          an order to discard the whole log (see `full_truncation`)
+mirror                              the latest cut that a mirror's log has applied (see `cut_epoch`)
 lost                                a marker: this log replaces one whose files were lost
 """
 
@@ -50,6 +51,7 @@ COPIED_COMPACTION_NAME = "compaction-copied"
 REPLACE_NAME = "replace-segments"
 FULL_TRUNCATION_NAME = "begin-anew"
 LOST_NAME = "lost"
+CUT_EPOCH_NAME = "mirror"
 
 OFFSET_DIGITS = 20
 MAX_OFFSET = 2**63 - 1

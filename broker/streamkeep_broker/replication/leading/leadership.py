@@ -28,10 +28,12 @@ from streamkeep_common.errors import (
     StreamkeepError,
 )
 from streamkeep_common.image import BrokerImage, PartitionImage
+from streamkeep_common.mirroring import read_only_error
 from streamkeep_common.records import TRANSACTIONAL, check_produced_batch
 from streamkeep_common.records.check import ConvertedRecords, check_converted_batch
 from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.coordinator_pb2 import InSyncMember
+from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 
@@ -92,6 +94,8 @@ class Leadership:
     ) -> None:
         self.leader_epoch = image.leader_epoch
         self.epoch_start_offset = log.log_end_offset
+        self.frozen: MirrorRecord | None = None
+        """The topic's mirror record if the topic is frozen in this epoch."""
         self._image = image
         self._log = log
         self._logs = logs
@@ -209,7 +213,10 @@ class Leadership:
         now_ms = self._clock.now_ms()
         stored: Appended | Duplicate | None = None
         if not is_own:
-            stored = self._check_produced(batch, payload, converted, now_ms=now_ms)
+            if self.frozen is not None:
+                stored = self._find_retried(batch, converted, self.frozen)
+            else:
+                stored = self._check_produced(batch, payload, converted, now_ms=now_ms)
         if stored is None:
             if log.settings.timestamp_type != "append":  # Then the append time only serves for expiry.
                 now_ms = self._logs.retention_clock.stamp_ms()
@@ -221,6 +228,51 @@ class Leadership:
         pending.base_offset = stored.base_offset
         pending.append_time_ms = stored.append_time_ms
         return stored.next_offset
+
+    def append_frames(self, frames: bytes) -> None:
+        """Append frames, if there are any, that already have their offsets and this leader epoch.
+
+        This is how a mirror's leader stores batches. Raises NotEnoughReplicasError, or the errors of
+        `LogManager.append_frames`.
+        """
+        if not frames:
+            return
+        if self._lacks_replicas():
+            raise NotEnoughReplicasError(self._describe_isr_shortage())
+        log = self._log
+        try:
+            self._logs.append_frames(
+                log, frames, previous_end_offset=log.log_end_offset, leader_epoch=self.leader_epoch
+            )
+        finally:  # a failed write may have left the first frames in the log
+            for subscription in self._followers:
+                subscription.appended()
+            self._logs.request_flush(log)
+
+    def wait_for_log_end(self, pending: PendingAppend) -> None:
+        """Complete `pending` once the whole log is replicated, or fail it if that cannot happen now."""
+        self.wait(pending, self._log.log_end_offset)
+        if self._failure is not None:
+            self._waiters.fail(self._failure)
+        self.check_waiters()
+
+    def _find_retried(
+        self, batch: RecordBatch, converted: ConvertedRecords | None, frozen: MirrorRecord
+    ) -> Duplicate:
+        """Return the original offsets of a batch that was stored before its topic was frozen.
+
+        Raises DuplicateSequenceError if those offsets are no longer known, and ReadOnlyTopicError for any
+        batch that is not a duplicate.
+        """
+        try:
+            stored = self._find_stored(batch, converted)
+        except DuplicateSequenceError:
+            raise
+        except StreamkeepError:  # such as the gap in the sequence that the previous refusal has left
+            stored = None
+        if stored is None:
+            raise read_only_error(self._log.topic, frozen)
+        return stored
 
     def _check_produced(
         self, batch: RecordBatch, payload: bytes, converted: ConvertedRecords | None, *, now_ms: int
@@ -368,6 +420,9 @@ class Leadership:
         Such a follower must copy the log again, or deleted keys would reappear if it became leader. A
         follower with an empty log is not affected.
         """
+        log = self._log
+        if log.is_mirror and follower_id in self._isr.committed and log_end_offset >= log.high_watermark:
+            return False  # the source dropped those tombstones, so this leader never had them either
         is_behind = last_epoch > 0 and log_end_offset < self._log.compacted.dropped_end
         return is_behind and not self._followers.has_copied_all(follower_id)
 

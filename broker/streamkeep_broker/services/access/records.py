@@ -104,11 +104,12 @@ def _each_partition(
 
 
 _CHECKED_BY_STREAM = Rule(whole_call(lambda _caller, _stream: None))
-"""The rule for produce and fetch streams, which authorize each batch or subscription themselves."""
+"""The rule for the streams that carry records, which authorize each batch or subscription themselves."""
 
 RECORD_RULES: Rules = {
     methods.PRODUCE: _CHECKED_BY_STREAM,
     methods.FETCH: _CHECKED_BY_STREAM,
+    methods.MIRROR_APPEND: _CHECKED_BY_STREAM,
     methods.INIT_PRODUCER: Rule(_init_producer),
     methods.LIST_OFFSETS: Rule(_each_partition(methods.LIST_OFFSETS, "partitions", "offsets", _check_list)),
     methods.DELETE_RECORDS: Rule(

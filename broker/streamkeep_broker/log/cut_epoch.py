@@ -1,0 +1,37 @@
+"""The file in which a mirror's log records the latest cut that it has applied. Blocking.
+
+A log that has ever been a mirror has this file, even if it was never cut. Recovery therefore knows, before
+the cluster's metadata arrives, that the log may hold compacted batches which were never committed here.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from streamkeep_broker.log.sealed_text import BrokenSealError, seal, unseal
+from streamkeep_broker.log.segment.files import CUT_EPOCH_NAME, UnreadableFileError, read_beside
+from streamkeep_common.seams import Disk
+
+_TITLE = "streamkeep mirror 1: leader epoch of the latest cut"
+_MAX_DIGITS = 10
+
+
+def write_cut_epoch(disk: Disk, directory: Path, leader_epoch: int) -> None:
+    """Durably record that the log has applied every cut up to this leader epoch. Raises OSError."""
+    disk.write_file(directory / CUT_EPOCH_NAME, seal([_TITLE, str(leader_epoch)]))
+
+
+def read_cut_epoch(disk: Disk, directory: Path) -> int | None:
+    """Return the leader epoch of the latest cut that the log has applied, or None if it was never a mirror.
+
+    Returns 0 if the log has applied no cut or the file is damaged. Raises OSError.
+    """
+    path = directory / CUT_EPOCH_NAME
+    if not disk.exists(path):
+        return None
+    try:
+        title, text = unseal(read_beside(disk, path))
+    except (BrokenSealError, UnreadableFileError, ValueError):
+        return 0
+    is_valid = title == _TITLE and text.isascii() and text.isdecimal() and len(text) <= _MAX_DIGITS
+    return int(text) if is_valid else 0

@@ -1,0 +1,128 @@
+"""Applies the cuts in a topic's mirror record to this broker's replicas.
+
+A cut voids the records at and above an offset that were written before a leader epoch. Every replica applies
+its cuts before it leads or follows in that epoch or a later one, and then records the epoch in its directory.
+A crash in between only repeats the truncation, because nothing was appended meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Protocol
+
+from streamkeep_broker.log.manager import LogManager
+from streamkeep_broker.log.partition_log import Key, PartitionLog
+from streamkeep_broker.mirroring.state import PartitionMirror
+from streamkeep_common.errors import CorruptLogError, StreamkeepError
+from streamkeep_common.seams import Clock
+from streamkeep_common.tasks import cancel_and_wait, run_watched
+from streamkeep_proto.v1.metadata_pb2 import (
+    CUT_RESTART,
+    CUT_TAIL,
+    MirrorCut,
+)
+
+RETRY_S = 1.0
+"""The delay before a cut is tried again after an error such as a full disk."""
+
+TRUNCATION_POLL_S = 0.01
+
+_logger = logging.getLogger(__name__)
+
+
+class Replica(Protocol):
+    """The parts of a `Partition` that are needed to cut its log."""
+
+    log: PartitionLog
+    is_truncating: bool
+
+
+class Cutter:
+    """Cuts the logs of mirror topics in the background.
+
+    `on_end` is called with a partition's topic id and number when its cuts have been applied or have failed.
+    The caller then checks `is_due` again.
+    """
+
+    def __init__(
+        self,
+        logs: LogManager,
+        *,
+        clock: Clock,
+        on_end: Callable[[Key], None],
+        on_failure: Callable[[Exception], None],
+    ) -> None:
+        self._logs = logs
+        self._clock = clock
+        self._on_end = on_end
+        self._on_failure = on_failure
+        self._in_progress: dict[PartitionLog, asyncio.Task[None]] = {}
+
+    def is_due(self, log: PartitionLog, mirror: PartitionMirror) -> bool:
+        """Return whether the replica must neither lead nor follow yet.
+
+        That is so until the log's directory records the latest cut, and that the log has been a mirror.
+        """
+        if log in self._in_progress:
+            return True
+        if log.cut_epoch is None:
+            return bool(mirror.cuts) or mirror.is_mirror
+        return bool(mirror.cuts) and mirror.cuts[-1].leader_epoch > log.cut_epoch
+
+    def begin(self, replica: Replica, cuts: Sequence[MirrorCut]) -> None:
+        """Start applying the cuts, unless that is in progress. The replica must neither lead nor follow."""
+        log = replica.log
+        if log not in self._in_progress and not log.defects and self._is_usable(log):
+            task = self._in_progress[log] = run_watched(self._cut(replica, cuts), self._on_failure)
+            task.add_done_callback(partial(self._ended, log))
+
+    async def stop(self) -> None:
+        """Cancel the cuts that are in progress. The broker's next start repeats them."""
+        await cancel_and_wait(*self._in_progress.values())
+
+    async def _cut(self, replica: Replica, cuts: Sequence[MirrorCut]) -> None:
+        log = replica.log
+        while replica.is_truncating:  # a truncation for the previous leader may still move the log end
+            await self._clock.sleep(TRUNCATION_POLL_S)
+        try:
+            for cut in cuts:
+                # A log that has the cut's epoch has applied the cut, even if the file that says so is lost.
+                is_new = cut.leader_epoch > max(log.cut_epoch or 0, log.leader_epochs.latest)
+                if is_new and self._is_usable(log):
+                    await apply_cut(self._logs, log, cut)
+            if self._is_usable(log):
+                await self._logs.record_cut(log, cuts[-1].leader_epoch if cuts else 0)
+        except StreamkeepError as error:
+            _logger.error("could not cut mirror partition %s, will retry: %s", log.name, error)
+            if isinstance(error, CorruptLogError):
+                log.owner.log_damaged(error.message)
+            await self._clock.sleep(RETRY_S)
+
+    def _is_usable(self, log: PartitionLog) -> bool:
+        """Return whether the broker still has the log, in a directory that is online."""
+        return self._logs.get(*log.key) is log and not self._logs.directory_of(log).is_offline
+
+    def _ended(self, log: PartitionLog, task: asyncio.Task[None]) -> None:
+        del self._in_progress[log]
+        if not task.cancelled() and task.exception() is None:
+            self._on_end(log.key)
+
+
+async def apply_cut(logs: LogManager, log: PartitionLog, cut: MirrorCut) -> None:
+    """Remove the records that a cut declares void. The log must have no records that were written after it.
+
+    If compaction has used void records to remove earlier ones, the whole log is discarded, so that the link
+    copies the partition again. Raises the errors of `LogManager.truncate`.
+    """
+    if log.log_end_offset == cut.offset and (cut.kind != CUT_RESTART or not log.size_bytes):
+        return
+    if log.log_end_offset < cut.offset and cut.kind != CUT_RESTART:
+        return
+    _logger.info("cutting %r at offset %d for leader epoch %d", log, cut.offset, cut.leader_epoch)
+    if cut.kind == CUT_RESTART or cut.offset < log.log_start_offset:
+        await logs.truncate_fully(log, cut.offset)
+    else:
+        await logs.truncate(log, cut.offset, keeps_copied=cut.kind == CUT_TAIL)

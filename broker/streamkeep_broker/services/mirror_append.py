@@ -1,0 +1,366 @@
+"""The MirrorAppend stream, through which a mirror link stores another cluster's frames under their offsets.
+
+A partition has at most one subscription, and a subscription lasts for at most one leader epoch. Every change
+of a topic's mirror state raises the leader epoch, so nothing from a link is stored after a promotion.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+
+from streamkeep_broker.mirroring.frames import abort_markers, empty_frames, restamped
+from streamkeep_broker.replication.leading.leadership import Leadership
+from streamkeep_broker.replication.leading.pending_appends import PendingAppend
+from streamkeep_broker.replication.partition import Partition
+from streamkeep_broker.replication.partitions import Partitions
+from streamkeep_broker.services.budget import Budget
+from streamkeep_broker.streaming.limits import (
+    CLIENT_HEARTBEAT_S,
+    MAX_PARTITIONS_PER_REQUEST,
+    MAX_RESULTS_PER_RESPONSE,
+    RESULT_BYTES,
+)
+from streamkeep_broker.streaming.stream_service import StreamService, send_in_time
+from streamkeep_common.access.control import AccessControl
+from streamkeep_common.access.throttling import StreamThrottle
+from streamkeep_common.authorization.quotas import PRODUCE_BYTES
+from streamkeep_common.authorization.terms import ALTER, WRITE
+from streamkeep_common.errors import (
+    InvalidRequestError,
+    NotLeaderError,
+    OffsetOutOfRangeError,
+    ProducerFencedError,
+    StreamkeepError,
+    to_proto,
+)
+from streamkeep_common.methods import MIRROR_APPEND, MIRROR_SERVICE
+from streamkeep_common.mirroring import check_mirror_version
+from streamkeep_common.seams import Clock, RpcError, ServerStream, Service, Status
+from streamkeep_common.tasks import AutoResetEvent, run_halves
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
+from streamkeep_proto.v1.mirroring_pb2 import (
+    MirrorAppendRequest,
+    MirrorAppendResponse,
+    MirrorPush,
+    MirrorResult,
+    MirrorStart,
+)
+
+TURN_S = 0.005
+"""How long a stream validates and appends frames before it lets other tasks run."""
+
+MAX_SKIP = 1 << 32
+"""The most offsets that one push may skip. Their empty frames take 3 MiB."""
+
+MirrorServerStream = ServerStream[MirrorAppendRequest, MirrorAppendResponse]
+
+
+@dataclass(eq=False, slots=True)
+class Subscription:
+    """A stream's right to append to one partition during one leader epoch."""
+
+    id: int
+    stream: MirrorStream
+    partition: Partition
+    leadership: Leadership
+
+
+class MirrorAppendService(StreamService):
+    """Serves MirrorAppend streams, and tracks the lag that the links report."""
+
+    def __init__(
+        self, *, partitions: Partitions, budget: Budget, clock: Clock, access: AccessControl
+    ) -> None:
+        super().__init__(lambda _count: None)
+        self.partitions = partitions
+        self.budget = budget
+        self.clock = clock
+        self.access = access
+        self.writers: dict[Partition, Subscription] = {}
+        """The current subscription of each partition that has one."""
+        self.restorable_at_s: dict[Partition, float] = {}
+        """For each mirror partition that this broker leads: when its link requested the latest stored restore
+        point, by the monotonic clock. Until the link reports that, it is when the leadership began.
+        """
+        partitions.on_leadership.append(self._leadership_changed)
+
+    def service(self) -> Service:
+        return Service(MIRROR_SERVICE, {}, {MIRROR_APPEND: self.handle})
+
+    async def handle(self, stream: MirrorServerStream) -> None:
+        """Serve a link's stream until it half-closes or disconnects, or the broker stops."""
+        await self.serve(MirrorStream(self, stream))
+
+    def lag_by_link(self) -> dict[str, float]:
+        """Return each link's greatest lag, in seconds, among the mirror partitions that this broker leads."""
+        now_s = self.clock.monotonic()
+        lags: dict[str, float] = {}
+        for partition, since_s in self.restorable_at_s.items():
+            assert partition.mirror is not None
+            link = partition.mirror.record.link
+            lags[link] = max(lags.get(link, 0.0), now_s - since_s)
+        return lags
+
+    def _leadership_changed(self, partition: Partition) -> None:
+        if partition.leads and partition.log.is_mirror:
+            self.restorable_at_s.setdefault(partition, self.clock.monotonic())
+        else:
+            self.restorable_at_s.pop(partition, None)
+        if (writer := self.writers.get(partition)) is not None:
+            writer.stream.end(writer, NotLeaderError(f"the leader epoch of {partition.name} has ended"))
+
+
+class PendingResult(PendingAppend):
+    """A start or a push that waits for the high watermark. `charge` is its share of the in-flight bytes."""
+
+    __slots__ = ("charge", "end_offset", "subscription")
+
+    def __init__(self, subscription: Subscription, charge: int) -> None:
+        super().__init__()
+        self.subscription = subscription
+        self.charge = charge
+        self.end_offset = subscription.partition.log.log_end_offset
+
+    def done(self) -> None:
+        self.subscription.stream.answer(self)
+
+
+class MirrorStream:
+    """One MirrorAppend stream. One task reads requests and appends, and another sends the results."""
+
+    def __init__(self, service: MirrorAppendService, stream: MirrorServerStream) -> None:
+        self._service = service
+        self._stream = stream
+        self._subscriptions: dict[int, Subscription] = {}
+        self._results: list[MirrorResult] = []
+        self._waiting = 0
+        self._is_reading = self._is_open = True
+        self._to_write = AutoResetEvent()
+        self._room = AutoResetEvent()
+        self._budget = service.budget.open_stream(self._room.set)
+        self._turn_ends_s = 0.0
+        access = service.access
+        self._caller = access.caller(stream.info, MIRROR_APPEND.path) if access.is_enforcing else None
+        self._throttle = StreamThrottle(access.throttling, stream.info, PRODUCE_BYTES)
+
+    async def run(self) -> None:
+        """Serve the stream until it ends, and then give up its subscriptions."""
+        try:
+            await run_halves(self._read(), self._write())
+        finally:
+            self._is_open = False
+            for subscription in list(self._subscriptions.values()):
+                self._forget(subscription)
+            self._budget.close()
+            self._throttle.close()
+
+    def wake(self) -> None:
+        """Wake the stream's two tasks, so that they check whether the broker is closing."""
+        self._to_write.set()
+        self._room.set()
+
+    def end(self, subscription: Subscription, error: StreamkeepError) -> None:
+        """End a subscription and send `error` as its last result, unless it has already ended."""
+        if self._is_current(subscription):
+            self._forget(subscription)
+            self._queue(MirrorResult(subscription=subscription.id, error=to_proto(error)))
+
+    def answer(self, pending: PendingResult) -> None:
+        """Queue the result of a start or a push that has been replicated or has failed."""
+        if not self._is_open:
+            return
+        subscription = pending.subscription
+        self._waiting -= 1
+        self._budget.release(pending.charge)
+        if pending.error is not None:
+            self.end(subscription, pending.error)
+        elif self._is_current(subscription):
+            result = MirrorResult(
+                subscription=subscription.id,
+                end_offset=pending.end_offset,
+                log_start_offset=pending.log_start_offset,
+                last_stable_offset=subscription.partition.last_stable_offset,
+                leader_epoch=subscription.leadership.leader_epoch,
+            )
+            self._queue(result)
+
+    def _is_current(self, subscription: Subscription) -> bool:
+        return self._subscriptions.get(subscription.id) is subscription
+
+    def _forget(self, subscription: Subscription) -> None:
+        del self._subscriptions[subscription.id], self._service.writers[subscription.partition]
+
+    def _queue(self, result: MirrorResult) -> None:
+        self._results.append(result)
+        self._to_write.set()
+
+    # --- reading ---
+
+    async def _read(self) -> None:
+        try:
+            while await self._may_read():
+                request = await self._stream.receive()
+                if request is None or self._service.closing is not None:
+                    return
+                await self._handle(request)
+                del request  # free its memory, since the next request may be long in coming
+        finally:
+            self._is_reading = False
+            self._to_write.set()
+
+    async def _may_read(self) -> bool:
+        """Wait until the limits on unanswered bytes and unsent results allow another request.
+
+        Returns False if the broker is closing.
+        """
+        while self._service.closing is None:
+            if len(self._results) < MAX_RESULTS_PER_RESPONSE and self._budget.has_room():
+                return True
+            await self._room.wait(CLIENT_HEARTBEAT_S)
+        return False
+
+    async def _handle(self, request: MirrorAppendRequest) -> None:
+        if max(len(request.stop), len(request.start), len(request.pushes)) > MAX_PARTITIONS_PER_REQUEST:
+            reason = f"a request may carry at most {MAX_PARTITIONS_PER_REQUEST} items of each kind"
+            raise RpcError(Status.INVALID_ARGUMENT, reason)
+        self._turn_ends_s = self._service.clock.monotonic() + TURN_S
+        self._throttle.charge_request()
+        for subscription_id in request.stop:
+            if subscription_id in self._subscriptions:
+                self._forget(self._subscriptions[subscription_id])
+        for start in request.start:
+            try:
+                self._start(start)
+            except StreamkeepError as error:
+                self._queue(MirrorResult(subscription=start.subscription, error=to_proto(error)))
+            await self._yield_if_due()
+        for push in request.pushes:
+            if (subscription := self._subscriptions.get(push.subscription)) is not None:
+                try:
+                    await self._push(subscription, push)
+                except StreamkeepError as error:
+                    self.end(subscription, error)
+
+    async def _yield_if_due(self) -> None:
+        clock = self._service.clock
+        if clock.monotonic() >= self._turn_ends_s:
+            await asyncio.sleep(0)
+            self._turn_ends_s = clock.monotonic() + TURN_S
+
+    def _authorize(self, topic_id: bytes) -> None:
+        """Require `alter` as well as `write`, because a push chooses producer ids and can delete records."""
+        caller = self._caller
+        if caller is not None and (
+            refusal := caller.check_topic_id(WRITE, topic_id) or caller.check_topic_id(ALTER, topic_id)
+        ):
+            raise refusal
+
+    def _start(self, start: MirrorStart) -> None:
+        if start.subscription in self._subscriptions:
+            raise RpcError(Status.INVALID_ARGUMENT, f"subscription {start.subscription} is already in use")
+        self._authorize(start.topic_id)
+        partition = self._service.partitions.find(start.topic_id, start.partition)
+        version = 0 if partition.mirror is None else partition.mirror.record.version
+        check_mirror_version(partition.log.topic, version, start.mirror_version)
+        if not partition.log.is_mirror:
+            raise InvalidRequestError(f"topic {partition.log.topic} is not a mirror")
+        leadership = partition.check_leads(start.leader_epoch)
+        if (earlier := self._service.writers.get(partition)) is not None:
+            replaced = ProducerFencedError(
+                f"a newer subscription now appends to {partition.name}",
+                advice="Another process has taken over the partition.",
+            )
+            earlier.stream.end(earlier, replaced)
+        subscription = Subscription(start.subscription, self, partition, leadership)
+        self._subscriptions[subscription.id] = self._service.writers[partition] = subscription
+        self._answer_when_replicated(subscription, 0)
+
+    async def _push(self, subscription: Subscription, push: MirrorPush) -> None:
+        partition, frames = subscription.partition, push.frames
+        self._authorize(partition.log.topic_id)
+        if self._throttle.delay_s():
+            await self._throttle.wait()
+        pieces = []
+        for piece in restamped(frames, subscription.leadership.leader_epoch):
+            pieces.append(piece)
+            await self._yield_if_due()
+        await self._yield_if_due()
+        if not self._is_current(subscription):
+            return
+        clock = self._service.clock
+        size_bytes = _store(subscription, push, b"".join(pieces), now_ms=clock.now_ms())
+        if push.HasField("lag_ms"):
+            self._service.restorable_at_s[partition] = clock.monotonic() - push.lag_ms / 1000
+        self._throttle.charge_bytes(size_bytes)
+        self._answer_when_replicated(subscription, size_bytes)
+
+    def _answer_when_replicated(self, subscription: Subscription, size_bytes: int) -> None:
+        pending = PendingResult(subscription, RESULT_BYTES + size_bytes)
+        self._waiting += 1
+        self._budget.charge(pending.charge)
+        subscription.leadership.wait_for_log_end(pending)
+
+    # --- writing ---
+
+    async def _write(self) -> None:
+        while True:
+            await self._to_write.wait(CLIENT_HEARTBEAT_S)
+            results, self._results = (
+                self._results[:MAX_RESULTS_PER_RESPONSE],
+                self._results[MAX_RESULTS_PER_RESPONSE:],
+            )
+            closing = self._service.closing
+            is_over = not self._is_reading or closing is not None
+            is_last = is_over and not self._results and not (self._waiting and self._subscriptions)
+            if self._results:
+                self._to_write.set()
+            response = MirrorAppendResponse(results=results, closing=closing if is_last else None)
+            await send_in_time(self._stream, response)
+            if is_last:
+                return
+            if len(results) == MAX_RESULTS_PER_RESPONSE:
+                self._room.set()
+
+
+def _store(subscription: Subscription, push: MirrorPush, frames: bytes, *, now_ms: int) -> int:
+    """Apply a push whose `frames` have been validated and restamped, and return the bytes appended."""
+    partition, leadership = subscription.partition, subscription.leadership
+    log, leader_epoch = partition.log, leadership.leader_epoch
+    size_bytes = log.size_bytes
+    if push.previous_end_offset != log.log_end_offset:
+        raise OffsetOutOfRangeError(
+            f"{log.name} ends at offset {log.log_end_offset}, not at {push.previous_end_offset}",
+            advice="Subscribe again to learn the log end.",
+        )
+    if push.skip_to_offset - log.log_end_offset > MAX_SKIP:
+        raise InvalidRequestError(f"one push may skip at most {MAX_SKIP} offsets")
+    leadership.append_frames(frames)
+    if push.abort_open_transactions:
+        _check_may_abort(partition, push)
+        leadership.append_frames(
+            abort_markers(log.transactions.open, log.log_end_offset, leader_epoch=leader_epoch, now_ms=now_ms)
+        )
+    leadership.append_frames(
+        empty_frames(log.log_end_offset, push.skip_to_offset, leader_epoch=leader_epoch, now_ms=now_ms)
+    )
+    size_bytes = log.size_bytes - size_bytes
+    partition.advance_log_start(min(push.log_start_offset, log.high_watermark))
+    if push.compaction_limit > log.compaction_limit:
+        log.compaction_limit = push.compaction_limit
+        if log.settings.compacts:
+            leadership.notify_followers()
+    partition.produced_bytes += size_bytes
+    return size_bytes
+
+
+def _check_may_abort(partition: Partition, push: MirrorPush) -> None:
+    """Raise InvalidRequestError if a push's abort markers would take offsets that the source still uses."""
+    assert partition.mirror is not None
+    log = partition.log
+    markers = len(log.transactions.open)
+    fits = not markers or log.log_end_offset + markers <= push.skip_to_offset
+    if partition.mirror.record.state != TOPIC_PROMOTING and not fits:
+        raise InvalidRequestError(
+            f"the {markers} abort markers for mirror {log.name} do not fit into the skipped offsets"
+        )
