@@ -21,7 +21,7 @@ from streamkeep_broker.streaming.limits import (
     MAX_RESULTS_PER_RESPONSE,
     RESULT_BYTES,
 )
-from streamkeep_broker.streaming.stream_service import StreamService, send_in_time
+from streamkeep_broker.streaming.stream_service import ResponseSender, StreamService
 from streamkeep_common.access.control import AccessControl
 from streamkeep_common.access.throttling import StreamThrottle
 from streamkeep_common.authorization.quotas import PRODUCE_BYTES
@@ -37,7 +37,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.methods import MIRROR_APPEND, MIRROR_SERVICE
 from streamkeep_common.mirroring import check_mirror_version
 from streamkeep_common.seams import Clock, RpcError, ServerStream, Service, Status
-from streamkeep_common.tasks import AutoResetEvent, run_halves
+from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
 from streamkeep_proto.v1.mirroring_pb2 import (
     MirrorAppendRequest,
@@ -132,6 +132,7 @@ class MirrorStream:
     def __init__(self, service: MirrorAppendService, stream: MirrorServerStream) -> None:
         self._service = service
         self._stream = stream
+        self._sender = ResponseSender(stream)
         self._subscriptions: dict[int, Subscription] = {}
         self._results: list[MirrorResult] = []
         self._waiting = 0
@@ -147,7 +148,7 @@ class MirrorStream:
     async def run(self) -> None:
         """Serve the stream until it ends, and then give up its subscriptions."""
         try:
-            await run_halves(self._read(), self._write())
+            await self._sender.run(self._read(), self._write())
         finally:
             self._is_open = False
             for subscription in list(self._subscriptions.values()):
@@ -316,7 +317,7 @@ class MirrorStream:
             if self._results:
                 self._to_write.set()
             response = MirrorAppendResponse(results=results, closing=closing if is_last else None)
-            await send_in_time(self._stream, response)
+            await self._sender.send(response)
             if is_last:
                 return
             if len(results) == MAX_RESULTS_PER_RESPONSE:

@@ -136,7 +136,7 @@ class LogTruncator:
         if self.is_gone:
             return
         if isinstance(cut, TruncateTo):
-            await self._logs.truncate(self._log, cut.offset)
+            await self._logs.truncate(self._log, cut.offset, keeps_copied=self._log.is_mirror)
         else:
             await self._logs.truncate_fully(self._log, cut.offset)
 
@@ -262,6 +262,8 @@ class FollowingReplica:
             return
         if self._log.log_start_offset > log_start_offset:
             self._moved()  # a DeleteRecords request may wait for this log start
+        if push.compaction_limit:
+            self._log.compaction_limit = push.compaction_limit
         if push.probe > self._probe:
             self._probe = push.probe
             self._moved()
