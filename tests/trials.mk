@@ -1,6 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
-	connect-verify connect-playground kafka-differential kafka-debezium security allocations tables interop fuzz kafka-fuzz mutants
+	connect-verify connect-playground kafka-differential kafka-transactions kafka-debezium security allocations tables interop fuzz kafka-fuzz mutants
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -60,6 +60,9 @@ connect-playground: setup ## A shell with PostgreSQL and an S3 server, for docs/
 
 kafka-differential: setup ## One client script against Kafka and Streamkeep, with the responses compared
 	$(BIN)/python -m tests.ecosystem.differential
+
+kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers through kills, and zombies (ROUNDS)
+	$(BIN)/python -m tests.ecosystem.transactions --rounds $(or $(ROUNDS),2)
 
 kafka-debezium: setup ## Two Kafka Connect workers run Debezium on PostgreSQL, through kills
 	tests/connectors/servers.sh postgresql

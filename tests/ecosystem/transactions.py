@@ -128,13 +128,15 @@ class Trial:
         """Wait until each copier has committed several more transactions."""
         deadline_s = RealClock().monotonic() + WAIT_S
         first, positions = {}, {}
-        while not all(positions.get(each, 0) >= first.get(each, 0) + 5 * SMALL_TRANSACTION for each in self._copiers):
+        while not all(
+            positions.get(each, 0) >= first.get(each, 0) + 5 * SMALL_TRANSACTION for each in self._copiers
+        ):
             assert RealClock().monotonic() < deadline_s, f"no progress since the trial {event}"
             time.sleep(0.2)
             for copier in self._copiers:
                 assert copier.process.poll() is None, f"{copier.name} ended:\n{copier.log_of(copier.process)}"
                 with suppress(StreamkeepError):  # The group's host may be the broker that was killed.
-                    offsets = self._admin.list_group_offsets(copier.name)
+                    offsets = self._admin.list_group_offsets([copier.name]).values_or_raise()[copier.name]
                     positions[copier] = max((each.offset for each in offsets.values()), default=0)
                     first.setdefault(copier, positions[copier])
         print(f"{event}: now at " + ", ".join(f"{each.name} {positions[each]}" for each in self._copiers))
@@ -154,7 +156,9 @@ def check_output(cluster, copiers, count):
     for copier in copiers:
         values = [int(each.value) for each in records if each.partition == copier.partition]
         missing, repeated = count - len(set(values)), len(values) - len(set(values))
-        print(f"{copier.name}: {len(values)} of {count} records copied, {missing} missing, {repeated} repeated")
+        print(
+            f"{copier.name}: {len(values)} of {count} records copied, {missing} missing, {repeated} repeated"
+        )
         assert values == list(range(count)), f"the output of {copier.name} differs from its input"
 
 
@@ -168,7 +172,9 @@ def main():
         folder = Path(running.enter_context(tempfile.TemporaryDirectory(prefix="streamkeep-copiers-")))
         cluster = running.enter_context(Cluster(processes=True, kafka=True, brokers=3))
         fill_input(cluster, count)
-        copiers = [Copier(name, number, cluster, folder) for number, name in enumerate(("java", "librdkafka"))]
+        copiers = [
+            Copier(name, number, cluster, folder) for number, name in enumerate(("java", "librdkafka"))
+        ]
         for copier in copiers:
             running.callback(copier.close)
             copier.start()

@@ -19,3 +19,4 @@ def test_a_misbehaving_client_harms_only_its_own_connection():
     counts = fuzz_connections(seed=1)
 
     assert counts["requests answered"] and counts["requests closed"]
+    assert counts["transactional Produce accepted"] and counts["transactional EndTxn accepted"]

@@ -25,6 +25,8 @@ ROLES = {
     "consumer": [("read", "group"), ("read", "topic")],
     "observer": [("describe", "group"), ("describe", "topic"), ("describe", "cluster")],
     "group-operator": [("delete", "group"), ("read", "topic")],
+    "transactional-producer": [("write", "transactional-id"), ("write", "topic")],
+    "copier": [("write", "transactional-id"), ("read", "group"), ("read", "topic")],
     "operator": PERMISSIONS,
 }
 ALSO_SUFFICIENT = {
@@ -103,7 +105,7 @@ async def state_of(secured):
 def test_only_apis_that_reveal_nothing_or_filter_their_results_need_no_permission():
     unguarded = {route.api.name for route in GUARDED if not route.access.needs}
 
-    assert unguarded == {"DescribeCluster", "ListGroups"}
+    assert unguarded == {"DescribeCluster", "ListGroups", "ListTransactions"}
     assert all(need in PERMISSIONS for route in ROUTES for need in route.access.needs)
 
 

@@ -35,6 +35,7 @@ from tests.property.raft_chaos import judge
 from tests.sim.classic import mutants as classic_mutants
 from tests.sim.disk.files import SimFile
 from tests.sim.groups import mutants as groups_mutants
+from tests.sim.kafka_transactions import mutants as kafka_transactions_mutants
 from tests.sim.mutant import Mutant, StumbledError, look_with
 from tests.sim.programs import mutants as programs_mutants
 from tests.sim.queues import mutants as queues_mutants
@@ -182,6 +183,7 @@ MUTANTS = (
     *groups_mutants.MUTANTS,
     *classic_mutants.MUTANTS,
     *transactions_mutants.MUTANTS,
+    *kafka_transactions_mutants.MUTANTS,
     *programs_mutants.MUTANTS,
     *queues_mutants.MUTANTS,
 )

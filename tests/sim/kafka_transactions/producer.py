@@ -166,7 +166,7 @@ class ProducerModel:
             self.is_initialized = True
             while not self._world.is_ending:
                 await self._transact_or_recover()
-                await asyncio.sleep(self._rng.uniform(0.1, 1.2))
+                await asyncio.sleep(self._rng.uniform(0.1, 1.7))
         except FencedError:
             self._note("producer fenced", self._session.transactional_id)
 

@@ -27,7 +27,7 @@ from tests.support.kafka.group_member import committed
 from tests.support.kafka.simulated import LISTENER, KafkaWorld
 
 TRANSACTIONAL_IDS = ("alpha", "beta")
-FAULTS_PER_SEED = 6
+FAULTS_PER_SEED = 5
 TABLE_SETTINGS = {"cleanup_policy": "compact", "max_compaction_lag_ms": "500", "delete_retention_ms": "500"}
 
 SMALLER = (
@@ -54,6 +54,7 @@ REQUIRED = (
     "late EndTxn PRODUCER_FENCED",
     "late TxnOffsetCommit INVALID_PRODUCER_EPOCH",
     "late InitProducerId NONE",
+    "Produce NOT_ENOUGH_REPLICAS",
     "EndTxn NOT_COORDINATOR",
     "killed",
     "power cut",

@@ -21,6 +21,7 @@ from aiokafka.record.default_records import _DefaultRecordBatchPy as ReferenceBa
 from streamkeep_broker.kafka.connection import ABANDONED_S
 from streamkeep_broker.kafka.records.batches import (
     HEADER_BYTES,
+    TRANSACTIONAL,
     decompress_rows,
     pack_batch,
     unpack_batch_header,
@@ -28,6 +29,7 @@ from streamkeep_broker.kafka.records.batches import (
 from streamkeep_broker.kafka.records.produced import convert_produced
 from streamkeep_broker.kafka.registry import ROUTES
 from streamkeep_broker.kafka.wire.framing import PREFIX_BYTES, decode_request
+from streamkeep_broker.kafka.wire.groups import FIND_COORDINATOR, TRANSACTION_KEY, FindCoordinatorRequest
 from streamkeep_broker.kafka.wire.metadata import METADATA, MetadataRequest
 from streamkeep_broker.kafka.wire.primitives import MalformedError
 from streamkeep_broker.kafka.wire.schema import fixed_format, item_kind
@@ -38,8 +40,10 @@ from streamkeep_common.records.decode import decode_batch
 from tests.support.kafka.raw_client import decode_response, encode_request
 from tests.support.kafka.requests import batch_header, build, encode_row, leaves, ordinary_values
 from tests.support.kafka.simulated import run_kafka_world
+from tests.support.kafka.transactions import first_error
 
 APIS = [route.api for route in ROUTES]
+TRANSACTION_APIS = [api for api in APIS if "Txn" in api.name or api.name in ("Produce", "InitProducerId")]
 MAX_GROWTH_BYTES = 256 * MIB
 """How far the peak memory of a long run may exceed that of its start."""
 ADDRESS_SPACE_BYTES = 2_048 * MIB
@@ -101,12 +105,24 @@ def random_batch(rng):
     return damaged(batch, rng) if flaw == 5 else batch
 
 
-def random_request(rng, values):
+def transactional_batch(rng, values):
+    """Return a valid batch of the producer that `values` names, with a plausible sequence number."""
+    header = batch_header(1, TRANSACTIONAL)._replace(
+        producer_id=values["producer_id"],
+        producer_epoch=values["producer_epoch"],
+        base_sequence=rng.choice([0, 0, 1]),
+    )
+    return pack_batch(0, -1, header, encode_row(0, b"key", b"value"))
+
+
+def random_request(rng, values, apis=APIS):
     """Return an API, a version and a well-formed request in which some values are odd."""
-    api, oddness = rng.choice(APIS), rng.choice([0, 0.1, 0.1, 0.5])
+    api, oddness = rng.choice(apis), rng.choice([0, 0.1, 0.1, 0.5])
 
     def vary(field, kind, value):
         if field.name == "records":
+            if values["transactional_id"] and rng.random() < 0.7:
+                return transactional_batch(rng, values)
             return random_batch(rng) if rng.random() < 0.9 else None
         if rng.random() >= oddness:
             return value
@@ -176,7 +192,13 @@ def fuzz_connections(seed, inputs=400):
     async def story(world):
         await world.admin.create_topic("orders", partitions=2)
         bystander, values = world.connect(), ordinary_values("orders", "readers")
+        await bystander.call(
+            FIND_COORDINATOR, FindCoordinatorRequest(key_type=TRANSACTION_KEY, key="copier"), 3
+        )
         async with asyncio.TaskGroup() as clients:
+            clients.create_task(
+                _misbehave(world, rng, _transactional_values(), inputs // 2, counts, TRANSACTION_APIS)
+            )
             for _ in range(4):
                 clients.create_task(_misbehave(world, rng, values, inputs // 4, counts))
         await world.sleep(ABANDONED_S + 1)
@@ -192,10 +214,30 @@ def fuzz_connections(seed, inputs=400):
     return counts
 
 
-async def _misbehave(world, rng, values, inputs, counts):
+def _transactional_values():
+    return {
+        **ordinary_values("orders", "copiers"),
+        **dict.fromkeys(["transactional_id", "v3_and_below_transactional_id"], "copier"),
+        "transaction_timeout_ms": 2_000,
+        "generation_id": -1,
+        "committed": True,
+    }
+
+
+def _learn(values, api, response, rng, counts):
+    if not values["transactional_id"]:
+        values.update(each for each in leaves(response) if each[0] in _LEARNED and rng.random() < 0.7)
+    elif not first_error(response):
+        counts[f"transactional {api.name} accepted"] += 1
+        if getattr(response, "producer_id", -1) > 0:
+            for name in ("producer_id", "producer_epoch"):
+                values[name] = values[f"v3_and_below_{name}"] = getattr(response, name)
+
+
+async def _misbehave(world, rng, values, inputs, counts, apis=APIS):
     client = world.connect()
     for _ in range(inputs):
-        api, version, request = random_request(rng, values)
+        api, version, request = random_request(rng, values, apis)
         data, is_damaged = encode_request(api, request, version), rng.random() < 0.25
         if is_damaged:
             body = data[4:PREFIX_BYTES] + damaged(data[PREFIX_BYTES:], rng)
@@ -210,8 +252,7 @@ async def _misbehave(world, rng, values, inputs, counts):
                 outcome = "closed"
         counts[f"requests {outcome}"] += 1
         if outcome == "answered" and not is_damaged:
-            response = decode_response(api, version, answer)[1]
-            values.update(each for each in leaves(response) if each[0] in _LEARNED and rng.random() < 0.7)
+            _learn(values, api, decode_response(api, version, answer)[1], rng, counts)
         else:
             await client.close()
             client = world.connect()

@@ -47,6 +47,7 @@ def ordinary_values(topic, group):
         ".member_epoch": 0,
         "subscribed_topic_names": topic,
         "group_ids": group,
+        **dict.fromkeys(["transactional_ids", "v3_and_below_transactional_id"], group),
         "count": 2,
         "resource_type": 2,
         "protocol_type": "consumer",

@@ -151,7 +151,7 @@ class CoordinatorHandlers(Handlers):
         errors = [self._check_key(request.key_type, key, call) for key in keys]
         topic = OFFSETS_TOPIC if request.key_type == wire.GROUP_KEY else TRANSACTIONS_TOPIC
         if ErrorCode.NONE in errors and self.broker.image().topic(topic) is None:
-            await self._create(topic, keys[errors.index(ErrorCode.NONE)], call)
+            await self.create_internal_topic(topic, keys[errors.index(ErrorCode.NONE)], call)
         found = [
             wire.Coordinator(key=key, error_code=error) if error else self._locate(topic, key, call)
             for key, error in zip(keys, errors, strict=True)
@@ -174,7 +174,7 @@ class CoordinatorHandlers(Handlers):
             return ErrorCode.INVALID_REQUEST
         return call.check(DESCRIBE, TRANSACTIONAL_ID, key)
 
-    async def _create(self, topic: str, key: str, call: Call) -> None:
+    async def create_internal_topic(self, topic: str, key: str, call: Call) -> None:
         """Have the coordinator create the internal topic that stores group or transaction state.
 
         Then wait until this broker knows which broker hosts `key`, a group or transactional id. Waiting saves

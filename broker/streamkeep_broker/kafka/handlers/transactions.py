@@ -9,7 +9,7 @@ from typing import Final
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.lookup import find_topic_id
-from streamkeep_broker.kafka.handlers.groups import check_group, group_error
+from streamkeep_broker.kafka.handlers.groups import CoordinatorHandlers, check_group, group_error
 from streamkeep_broker.kafka.records.batches import MAX_PRODUCER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import transactions as wire
@@ -32,6 +32,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES, MAX_GROUP_NAME
+from streamkeep_common.topics import OFFSETS_TOPIC
 from streamkeep_proto.v1 import transactions_pb2 as ours
 
 _END_TXN_V2_SINCE: Final = 5
@@ -143,11 +144,16 @@ class TransactionHandlers(Handlers):
     async def add_offsets(
         self, request: wire.AddOffsetsToTxnRequest, call: Call
     ) -> wire.AddOffsetsToTxnResponse:
+        transactional_id, group = request.transactional_id, request.group_id
+        if refusal := call.check(*_WRITE_ID, transactional_id) or check_group(call, READ, group):
+            return wire.AddOffsetsToTxnResponse(error_code=refusal)
+        if (
+            self.broker.image().topic(OFFSETS_TOPIC) is None
+        ):  # Producers look for the group's host only later.
+            await CoordinatorHandlers(self.broker).create_internal_topic(OFFSETS_TOPIC, group, call)
         sender = ProducerEpoch(request.producer_id, request.producer_epoch)
         return wire.AddOffsetsToTxnResponse(
-            error_code=call.check(*_WRITE_ID, request.transactional_id)
-            or check_group(call, READ, request.group_id)
-            or await self._add(request.transactional_id, sender, [request.group_id], call)
+            error_code=await self._add(transactional_id, sender, [group], call)
         )
 
     async def _add(
