@@ -310,6 +310,9 @@ def test_a_queue_can_be_paused_resumed_and_redriven_on_a_phone(page, cluster):
         expect(page.locator("main")).to_contain_text(MARKUP)
         assert page.locator("main img").count() == 0
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
+        assert page.evaluate(
+            "[...document.querySelectorAll('.scroll')].every(each => each.scrollWidth <= each.clientWidth)"
+        )
         for action in ("Pause", "Resume"):
             submit(page, action, action)
             expect(page.locator("main")).to_contain_text(f"{action}d queue invoicing.")
