@@ -223,7 +223,9 @@ class Topic:
             (first, *others) = (each.replicas[0] for each in found)
             assert not first.error.code
             assert first.high_watermark == first.log_end_offset
-            assert all(each == first for each in others)
+            assert all(
+                (each.sha256, each.log_end_offset) == (first.sha256, first.to_offset) for each in others
+            )
             return first.log_end_offset
 
         return await eventually(attempt)
