@@ -1,0 +1,299 @@
+"""Saves the committed records that a cut will remove from a partition, in the topic `<topic>.diverged`.
+
+A *cut* truncates a partition at an offset, and the *tail* is what it removes. Besides the tail's own records,
+a cut loses the earlier records of any transaction whose commit marker is in the tail.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Final, NamedTuple, Self
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
+from streamkeep.mirror.config import DIVERGED_SUFFIX
+from streamkeep.mirror.fetching import read_frames
+from streamkeep.offsets import confirmed_ends
+from streamkeep.producer.delivery import Delivery
+from streamkeep.producer.producer import Producer
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import InvalidPartitionCountError, TopicExistsError, UnknownTopicError
+from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_TOPIC_NAME
+from streamkeep_common.partitioning import murmur2
+from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, RecordColumns, decode_batch
+from streamkeep_common.records.frame import ABORT, COMPACTED
+from streamkeep_proto.v1.records_pb2 import LogSegment
+
+PARTITION_HEADER: Final = "diverged.partition"
+OFFSET_HEADER: Final = "diverged.offset"
+CUT_HEADER: Final = "diverged.cut"
+
+_SETTINGS: Final = {
+    **TOPIC_SETTINGS,
+    "timestamp_before_max_ms": "-1",
+    "max_batch_bytes": str(MAX_BATCH_BYTES),
+}
+_FIRST_LOOK_BACK: Final = 1_024
+"""How many offsets before a cut are searched first for the beginning of a transaction."""
+_UNACKNOWLEDGED_RECORDS: Final = 10_000
+
+
+def diverged_topic(topic: str) -> str:
+    """Return the name of the topic that keeps the records cut from `topic`. A very long name is shortened."""
+    room = MAX_TOPIC_NAME - len(DIVERGED_SUFFIX)
+    if len(topic) > room:
+        topic = f"{topic[: room - 9]}-{murmur2(topic.encode()) & 0xFFFFFFFF:08x}"
+    return topic + DIVERGED_SUFFIX
+
+
+def is_commit_marker(batch: FrameHeader) -> bool:
+    return batch.attributes & (CONTROL | ABORT) == CONTROL
+
+
+def decode_frame(frame: bytes) -> RecordColumns:
+    """Return the records of a batch as it is stored in the log, whose checksums have been verified."""
+    return decode_batch(LogSegment.FromString(frame).batches[0], check=False, null_headers=True)
+
+
+async def read_partition(
+    client: Client, partition: TopicPartition, start_offset: int, end_offset: int
+) -> AsyncGenerator[tuple[FrameHeader, bytes], None]:
+    """Like `read_frames`, for the topic that the client knows by this name."""
+    topic = await client.metadata.topic(partition.topic, timeout_s=client.request_timeout_s)
+    async with aclosing(read_frames(client, partition, topic.topic_id, start_offset, end_offset)) as frames:
+        async for each in frames:
+            yield each
+
+
+class _Open(NamedTuple):
+    """A transaction whose marker has not been seen yet."""
+
+    first_offset: int
+    records: int
+    is_whole: bool
+    """Whether the transaction is known to have no earlier batch in the partition."""
+
+
+class Tail:
+    """Finds the committed records that a cut at `offset` loses. Pure.
+
+    Pass the partition's batches to `add` in order, from an offset at or before the cut to the log end. If
+    `lacks_beginning` is then true, a transaction may have begun before the first batch, and the search must
+    be repeated from an earlier offset.
+    """
+
+    def __init__(self, offset: int) -> None:
+        self.offset = offset
+        self.first_offset = offset
+        """No lost record has a lower offset."""
+        self.records = 0
+        """The number of committed records that the cut loses."""
+        self.lacks_beginning = False
+        self._open: dict[int, _Open] = {}
+        self._ended: set[int] = set()
+        self._committed: dict[int, list[int]] = {}
+        """For each producer, the first offset and marker offset of each transaction committed in the tail."""
+
+    def add(self, batch: FrameHeader, frame: bytes) -> None:
+        producer_id = batch.producer_id
+        if batch.attributes & CONTROL:
+            self._end_transaction(batch)
+        elif batch.attributes & TRANSACTIONAL:
+            is_whole = producer_id in self._ended or batch.base_sequence == 0
+            known = self._open.get(producer_id, _Open(batch.base_offset, 0, is_whole))
+            self._open[producer_id] = known._replace(records=known.records + batch.record_count)
+        elif batch.base_offset >= self.offset:
+            self.records += batch.record_count
+        elif batch.next_offset > self.offset and batch.record_count:
+            self.records += sum(each >= self.offset for each in decode_frame(frame).offsets)
+
+    def first_lost_offset(self, batch: FrameHeader) -> int:
+        """Return the offset from which the batch's records are committed and lost, or its end if none is."""
+        if not batch.attributes & TRANSACTIONAL:
+            return self.offset
+        # One producer's transactions never overlap, so an offset after an odd number of bounds is in one.
+        is_committed = bisect_right(self._committed.get(batch.producer_id, ()), batch.base_offset) % 2
+        return batch.base_offset if is_committed else batch.next_offset
+
+    def _end_transaction(self, marker: FrameHeader) -> None:
+        producer_id = marker.producer_id
+        ended = self._open.pop(producer_id, _Open(marker.base_offset, 0, producer_id in self._ended))
+        self._ended.add(producer_id)
+        if marker.base_offset >= self.offset and is_commit_marker(marker):
+            self._committed.setdefault(producer_id, []).extend((ended.first_offset, marker.base_offset))
+            self.first_offset = min(self.first_offset, ended.first_offset)
+            self.records += ended.records
+            self.lacks_beginning |= not ended.is_whole
+
+
+async def find_tail(
+    client: Client,
+    partition: TopicPartition,
+    offset: int,
+    end_offset: int,
+    *,
+    stable_offset: int | None = None,
+) -> Tail:
+    """Read a partition up to `end_offset`, and find the committed records that a cut at `offset` loses.
+
+    If no transaction that is open at the cut began before `stable_offset`, pass it to limit the search.
+    """
+    if offset >= end_offset:
+        return Tail(offset)
+    listed = await Admin(client).list_offsets({partition: "earliest"})
+    log_start = listed.values_or_raise()[partition].offset
+    lowest = log_start if stable_offset is None or stable_offset > offset else max(log_start, stable_offset)
+    start = max(log_start, offset if stable_offset is None else min(stable_offset, offset))
+    look_back = _FIRST_LOOK_BACK
+    while True:
+        tail, is_compacted = Tail(max(offset, log_start)), False
+        async with aclosing(read_partition(client, partition, start, end_offset)) as batches:
+            async for batch, frame in batches:
+                tail.add(batch, frame)
+                if batch.leader_flags & COMPACTED and batch.record_count and batch.base_offset < offset:
+                    is_compacted = True
+        if is_compacted and stable_offset is not None and start < offset:
+            # Compaction has removed the producer ids, so any record since the stable offset may be lost.
+            offset = start
+        elif tail.lacks_beginning and start > lowest:
+            start, look_back = max(lowest, start - look_back), look_back * 8
+        else:
+            return tail
+
+
+class DivergedWriter:
+    """Copies the records that cuts will remove to `<topic>.diverged`, in the same cluster and partition.
+
+    Each copy keeps its key, value, timestamp and headers, and gets the headers `diverged.partition`,
+    `diverged.offset` and `diverged.cut`. Use the writer with `async with`.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._admin = Admin(client)
+        self._producer: Producer[bytes, bytes] | None = None
+        self._prepared: set[str] = set()
+        self._preparing = asyncio.Lock()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        if self._producer is not None:
+            await self._producer.close(timeout_ms=0)
+
+    async def save(self, partition: TopicPartition, tail: Tail, end_offset: int, *, label: str) -> None:
+        """Store the records that cutting off `tail` loses, and wait until they are acknowledged.
+
+        `label` identifies the cut. A call that repeats an interrupted one with the same label continues after
+        the last record that was stored.
+        """
+        if not tail.records:
+            return
+        producer = await self._prepare(partition.topic)
+        target = TopicPartition(diverged_topic(partition.topic), partition.partition)
+        label = f"{label}@{tail.offset}"
+        start = max(tail.first_offset, await self._last_saved(target, label) + 1)
+        pending: list[Delivery] = []
+        async with aclosing(self._lost(partition, tail, start, end_offset)) as lost:
+            async for records, index in lost:
+                pending.append(await _send(producer, target, records, index, label))
+                if len(pending) >= _UNACKNOWLEDGED_RECORDS:
+                    await _acknowledged(pending)
+        await _acknowledged(pending)
+
+    async def _lost(
+        self, partition: TopicPartition, tail: Tail, start: int, end_offset: int
+    ) -> AsyncGenerator[tuple[RecordColumns, int], None]:
+        """Yield each lost record from offset `start` on, as its batch and its index in the batch."""
+        async with aclosing(read_partition(self._client, partition, start, end_offset)) as batches:
+            async for batch, frame in batches:
+                first = max(start, tail.first_lost_offset(batch))
+                if batch.record_count and first < batch.next_offset:
+                    records = decode_frame(frame)
+                    for index, offset in enumerate(records.offsets):
+                        if offset >= first:
+                            yield records, index
+
+    async def _prepare(self, topic: str) -> Producer[bytes, bytes]:
+        """Make sure that the topic's `.diverged` topic has enough partitions, and return the producer."""
+        async with self._preparing:
+            if topic not in self._prepared:
+                await self._create(
+                    diverged_topic(topic), len((await self._admin.describe_topic(topic)).partitions)
+                )
+                self._prepared.add(topic)
+            if self._producer is None:
+                self._producer = Producer(self._client, compression="zstd")
+                await self._producer.start()
+            return self._producer
+
+    async def _create(self, name: str, partitions: int) -> None:
+        try:
+            existing = len((await self._admin.describe_topic(name)).partitions)
+        except UnknownTopicError:
+            with suppress(TopicExistsError):  # Another process of the link has just created it.
+                await self._admin.create_topic(name, partitions=partitions, settings=_SETTINGS)
+        else:
+            if existing < partitions:
+                with suppress(InvalidPartitionCountError):  # Another process has just added them.
+                    await self._admin.add_partitions(name, partitions)
+
+    async def _last_saved(self, target: TopicPartition, label: str) -> int:
+        """Return the original offset of the partition's last record if this cut saved it, and otherwise
+        -1."""
+        end_offset = (await confirmed_ends(self._client, [target]))[target]
+        start = (await self._admin.list_offsets({target: "earliest"})).values_or_raise()[target].offset
+        headers: dict[str, bytes] = {}
+        async with aclosing(
+            read_partition(self._client, target, max(start, end_offset - 1), end_offset)
+        ) as batches:
+            async for batch, frame in batches:
+                if batch.record_count:
+                    headers = dict(decode_frame(frame).headers.get(batch.record_count - 1, ()))
+        saved = headers.get(OFFSET_HEADER) or b""
+        return int(saved) if headers.get(CUT_HEADER) == label.encode() and saved.isdigit() else -1
+
+
+async def _send(
+    producer: Producer[bytes, bytes], target: TopicPartition, records: RecordColumns, index: int, label: str
+) -> Delivery:
+    own = records.headers.get(index, [])
+    origin = {PARTITION_HEADER: target.partition, OFFSET_HEADER: records.offsets[index], CUT_HEADER: label}
+    send = partial(
+        producer.send,
+        target.topic,
+        records.values[index],
+        key=None if records.keys is None else records.keys[index],
+        timestamp_ms=records.timestamps_ms[index],
+        partition=target.partition,
+    )
+    try:
+        return await send(headers=[*own, *((name, str(value).encode()) for name, value in origin.items())])
+    except UNSENDABLE:  # The record is already at the limit of its size or of its number of headers.
+        return await send(headers=own)
+
+
+async def _acknowledged(pending: list[Delivery]) -> None:
+    for delivery in pending:
+        await delivery
+    pending.clear()
+
+
+async def save_tail(
+    client: Client, topic: str, partition: int, offset: int, end_offset: int, *, label: str
+) -> int:
+    """Save the committed records that a cut at `offset` loses to `<topic>.diverged`, and return their number.
+
+    `end_offset` is the partition's log end. See `DivergedWriter.save` for `label`.
+    """
+    source = TopicPartition(topic, partition)
+    tail = await find_tail(client, source, offset, end_offset)
+    async with DivergedWriter(client) as writer:
+        await writer.save(source, tail, end_offset, label=label)
+    return tail.records

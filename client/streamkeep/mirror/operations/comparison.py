@@ -1,0 +1,180 @@
+"""Compares a link's mirrors with their source: topics, settings, records, group offsets and users."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import aclosing
+from hashlib import blake2b
+from typing import Final
+
+from streamkeep.client import Client
+from streamkeep.compacted import Loader
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.mirror.diverged import read_partition
+from streamkeep.mirror.operations.plans import listed
+from streamkeep.mirror.operations.steps import POLL_S, StoredPoints, admin_of, groups_with_members, offsets_of
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownGroupError
+from streamkeep_common.mirroring import LOCAL_SETTINGS, state_name
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
+from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
+
+GROUP_DELAY_S: Final = 5.0
+"""How long a link may take to commit the group offsets of a stored restore point."""
+
+_ATTEMPTS: Final = 3
+
+GroupOffsets = dict[tuple[str, TopicPartition], int]
+
+
+def topic_problem(link: str, source: TopicInfo | None, mirror: TopicInfo | None) -> str:
+    """Return why a topic is not being copied as it should, or "" if its mirror is in order. Pure."""
+    if source is None:
+        return "exists only in the destination cluster"
+    if mirror is None or mirror.mirror.link != link:
+        return "has no mirror in the destination cluster"
+    if mirror.mirror.state != TOPIC_MIRROR:
+        return f"is in the state {state_name(mirror.mirror.state)} in the destination cluster"
+    if mirror.mirror.peer_topic_id != source.topic_id:
+        return "was deleted and created again in the source cluster"
+    if len(source.partitions) != len(mirror.partitions):
+        return f"has {len(source.partitions)} partitions, but its mirror has {len(mirror.partitions)}"
+    return ""
+
+
+def setting_differences(source: TopicInfo, mirror: TopicInfo) -> Iterator[str]:
+    """Describe each copied setting whose value differs, which may be due to the clusters' defaults. Pure."""
+    copied = {each.name: each.value for each in mirror.settings}
+    for each in source.settings:
+        if each.name not in LOCAL_SETTINGS and (value := copied.get(each.name, each.value)) != each.value:
+            yield f"topic {source.name} has {each.name}={each.value}, but its mirror has {value}"
+
+
+async def has_same_records(
+    source: Client, destination: Client, topic: TopicInfo, partition: TopicPartition, point: PartitionPoint
+) -> bool:
+    """Return whether a partition and its mirror have the same records below a restore point.
+
+    The two sides are compacted independently, so for a compacted topic only each key's last value counts.
+    """
+    policy = next((each.value for each in topic.settings if each.name == "cleanup_policy"), "")
+    compare = _has_same_values if "compact" in policy else _has_same_batches
+    for attempts_left in reversed(range(_ATTEMPTS)):
+        start = (await offsets_of(source, [partition], "earliest"))[partition]
+        copied_start = (await offsets_of(destination, [partition], "earliest"))[partition]
+        try:
+            # A mirror's log start follows the source's, so a higher one means that records are missing.
+            if copied_start <= start:
+                return await compare(source, destination, partition, start, point)
+        except OffsetOutOfRangeError:  # Retention has deleted records during the comparison.
+            if not attempts_left:
+                raise
+    return False
+
+
+async def _has_same_batches(
+    source: Client, destination: Client, partition: TopicPartition, start: int, point: PartitionPoint
+) -> bool:
+    async def digest(client: Client) -> bytes:
+        total = blake2b()
+        async with aclosing(read_partition(client, partition, start, point.end_offset)) as frames:
+            async for header, frame in frames:
+                if header.base_offset >= start and header.records_bytes:
+                    total.update(repr(header._replace(leader_epoch=0, header_crc32c=0)).encode())
+                    total.update(memoryview(frame)[-header.records_bytes :])
+        return total.digest()
+
+    return await digest(source) == await digest(destination)
+
+
+async def _has_same_values(
+    source: Client, destination: Client, partition: TopicPartition, start: int, point: PartitionPoint
+) -> bool:
+    # The source is read last, so it has every record that may have replaced an older one in the mirror.
+    copied = await _last_values(destination, partition, start)
+    original = await _last_values(source, partition, start)
+
+    def settled(values: Mapping[bytes | None, tuple[int, bytes]]) -> dict[bytes | None, tuple[int, bytes]]:
+        """Drop the deleted keys, and those that have changed since the restore point."""
+        return {
+            key: last
+            for key, last in values.items()
+            if last[1] and original.get(key, last)[0] < point.stable_offset
+        }
+
+    return settled(copied) == settled(original)
+
+
+async def _last_values(
+    client: Client, partition: TopicPartition, start: int
+) -> dict[bytes | None, tuple[int, bytes]]:
+    """Return the offset and a hash of each key's last committed value. A tombstone's hash is empty."""
+    values: dict[bytes | None, tuple[int, bytes]] = {}
+
+    def apply(batch: ConsumedBatch) -> None:
+        for key, value, offset in zip(batch.keys or (), batch.values, batch.offsets, strict=False):
+            values[key] = offset, b"" if value is None else blake2b(value, digest_size=16).digest()
+
+    async with Loader(client, apply) as loader:
+        await loader.assign({partition: start})
+        await loader.catch_up(wait=False)
+    return values
+
+
+async def group_problems(
+    destination: Client, mirrors: Sequence[TopicInfo], stored: StoredPoints
+) -> list[str]:
+    """Describe the groups whose offsets in the destination do not follow the stored restore points."""
+    first = _stored_offsets(mirrors, stored)
+    groups = sorted({group for group, _ in first})
+    active = await groups_with_members(destination, groups)
+    behind = [each for each in first if each[0] not in active]
+    deadline_s = destination.clock.monotonic() + GROUP_DELAY_S
+    while behind and destination.clock.monotonic() < deadline_s:
+        await destination.clock.sleep(4 * POLL_S)
+        found = await _committed_offsets(destination, groups)
+        await stored.read()
+        latest = _stored_offsets(mirrors, stored)
+        behind = [each for each in behind if not _is_between(found.get(each), first[each], latest.get(each))]
+    problems = [
+        f"group {each} has members in the destination cluster, so its offsets are not copied"
+        for each in active
+    ]
+    for group in sorted({group for group, _ in behind}):
+        partitions = listed(partition for name, partition in behind if name == group)
+        problems.append(f"group {group} does not have the restore point's offsets in {partitions}")
+    return problems
+
+
+def _is_between(found: int | None, first: int, latest: int | None) -> bool:
+    return latest is None or (found is not None and min(first, latest) <= found <= max(first, latest))
+
+
+def _stored_offsets(mirrors: Sequence[TopicInfo], stored: StoredPoints) -> GroupOffsets:
+    points = [each.point for each in map(stored.state.point_of, mirrors) if each is not None]
+    return {
+        (group.group, TopicPartition(topic.topic, each.partition)): each.offset
+        for point in points
+        for group in point.groups
+        for topic in group.topics
+        for each in topic.partitions
+    }
+
+
+async def _committed_offsets(client: Client, groups: Collection[str]) -> GroupOffsets:
+    found: GroupOffsets = {}
+    for group, offsets in (await admin_of(client).list_group_offsets(groups)).items():
+        if not isinstance(offsets, StreamkeepError):
+            found |= {(group, partition): each.offset for partition, each in offsets.items()}
+        elif not isinstance(offsets, UnknownGroupError):
+            raise offsets
+    return found
+
+
+async def missing_users(source: Client, destination: Client) -> list[str]:
+    """Return the source's users that have ACLs in the destination cluster, but no password there."""
+    there, here = admin_of(source), admin_of(destination)
+    principals = {each.principal for each in await here.list_acls()}
+    missing = set(await there.list_users()).difference(await here.list_users())
+    return sorted(each for each in missing if f"User:{each}" in principals)

@@ -1,0 +1,216 @@
+"""Turns the old source of promoted topics into their mirror, after saving the records that only it has.
+
+writable --> frozen --end transactions, save tails, seed epochs--> mirror with cuts
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import NamedTuple
+
+from streamkeep.client import Client
+from streamkeep.mirror.catalog import describe_topics, topics_of_link
+from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
+from streamkeep.mirror.cluster_source import ClusterSource
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.diverged import DivergedWriter, find_tail, read_partition
+from streamkeep.mirror.operations import plans
+from streamkeep.mirror.operations.plans import PartitionChange, Report, change_to, listed
+from streamkeep.mirror.operations.steps import (
+    Progress,
+    admin_of,
+    apply,
+    end_transactions,
+    for_each,
+    freeze,
+    offsets_of,
+    silently,
+    with_retries,
+)
+from streamkeep.mirror.source import SourcePartition
+from streamkeep.mirror.state import LinkState, read_checkpoints, read_state, seed_mirrors
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import UnknownTopicError
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, TOPIC_MIRROR, MirrorBranch, MirrorCut
+from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch
+
+
+async def failback(
+    config: LinkConfig,
+    source: Client,
+    destination: Client,
+    *,
+    topics: Collection[str] = (),
+    dry_run: bool = False,
+    progress: Progress = silently,
+) -> Report:
+    """After a failover, make the recovered source's topics (default: all) mirrors of the destination's.
+
+    The committed records that the destination does not have are saved in the source's `<topic>.diverged`, and
+    then cut. Afterwards the link can run in reverse. Raises MirrorOperationError, and changes nothing, if the
+    destination's topics were not promoted from this source.
+    """
+
+    async def attempt() -> Report:
+        promoted = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
+        names = {each.name for each in promoted}
+        old = await describe_topics(
+            source, lambda each: each.name in names or config.selects_topic(each.name)
+        )
+        report, pairs = Report(), []
+        for topic in promoted:
+            if topic.name not in old:
+                report.warnings.append(
+                    f"the source has no topic {topic.name}; the reversed link will create it"
+                )
+            elif old[topic.name].mirror.state in MIRROR_STATES:
+                report.unchanged_topics.append(topic.name)
+            else:
+                plans.check_may_demote(old[topic.name], topic)
+                pairs.append((old[topic.name], topic))
+        uncopied = [name for name, each in old.items() if name not in names and not each.mirror.link]
+        if uncopied and not topics:
+            report.warnings.append(
+                f"{listed(uncopied)} never reached the destination, and will stay writable"
+            )
+        if pairs:
+            await Demotion(config, source, destination, pairs, report, progress=progress).run(dry_run=dry_run)
+        return report
+
+    return await with_retries(source, attempt)
+
+
+class _Plan(NamedTuple):
+    """What a demotion does to one partition. `epoch` is that of its last kept record in the new source."""
+
+    change: PartitionChange
+    cut: MirrorCut | None
+    epoch: SourceEpoch
+
+
+class Demotion:
+    """Makes topics of a link's source mirrors of their promoted copies, and records that in `report`.
+
+    `pairs` has the description of each topic in the source cluster and in the destination cluster.
+    """
+
+    def __init__(
+        self,
+        config: LinkConfig,
+        source: Client,
+        destination: Client,
+        pairs: Sequence[tuple[TopicInfo, TopicInfo]],
+        report: Report,
+        *,
+        progress: Progress,
+    ) -> None:
+        self._config = config
+        self._source = source
+        self._destination = destination
+        self._old = [old for old, _ in pairs]
+        self._promoted = {promoted.name: promoted for _, promoted in pairs}
+        self._branches = {
+            TopicPartition(promoted.name, each.partition): each
+            for _, promoted in pairs
+            for each in promoted.mirror.branches
+        }
+        self._report = report
+        self._progress = progress
+
+    async def run(self, *, dry_run: bool = False) -> None:
+        """Freeze, cut and demote the topics. A dry run only fills in the report."""
+        self._report.topics = [each.name for each in self._old]
+        if dry_run:
+            await self._plan(None)
+            return
+        self._progress("turning the source's topics into mirrors")
+        self._old = await freeze(self._source, self._old, self._config.name, self._destination)
+        if aborted := await end_transactions(self._source, self._old, self._progress):
+            self._report.warnings.append(f"the open transactions of {listed(aborted)} were aborted")
+        async with DivergedWriter(self._source) as writer:
+            planned = await self._plan(writer)
+        cluster_id = (await admin_of(self._destination).describe_cluster()).cluster_id
+        seeds, changes = {}, []
+        for topic in self._old:
+            change = change_to(TOPIC_MIRROR, topic)
+            change.link, change.peer_cluster_id = self._config.name, cluster_id
+            change.peer_topic_id = self._promoted[topic.name].topic_id
+            partitions = [planned[each] for each in plans.partitions_in([topic])]
+            change.cuts.extend(each.cut for each in partitions if each.cut is not None)
+            changes.append(change)
+            seeds[topic.name] = EpochSeed(
+                topic_id=topic.topic_id,
+                mirror_version=topic.mirror.version + 1,
+                partitions=[each.epoch for each in partitions],
+            )
+        await seed_mirrors(self._source, self._config.name, seeds)
+        await apply(self._source, self._old, changes)
+
+    async def _plan(self, writer: DivergedWriter | None) -> dict[TopicPartition, _Plan]:
+        """Decide where each partition is cut, and save its tail if `writer` is given."""
+        partitions = plans.partitions_in(self._old)
+        starts = await offsets_of(self._source, partitions, "earliest")
+        ends = await offsets_of(self._source, partitions, "latest")
+        new_starts = await offsets_of(self._destination, partitions, "earliest")
+        checkpoints = await self._read_checkpoints()
+
+        async def plan(source: ClusterSource, each: TopicPartition) -> _Plan:
+            topic, end = partitions[each], ends[each]
+            branch = self._branches.get(each, MirrorBranch())
+            asked = SourcePartition(each, topic.topic_id, "")
+            common = min(end, await _common_end(source, asked, branch, checkpoints[each]))
+            tail = await find_tail(self._source, each, common, end, stable_offset=branch.stable_offset)
+            if writer is not None:
+                await writer.save(each, tail, end, label=plans.cut_label("failback", topic))
+            # Compaction may have treated a transaction as committed that the failover has aborted.
+            kept = min(common, branch.stable_offset, tail.first_offset)
+            cut = MirrorCut(partition=each.partition, offset=kept, kind=CUT_DIVERGED) if kept < end else None
+            epoch = SourceEpoch()
+            if kept < starts[each]:
+                cut = MirrorCut(partition=each.partition, offset=new_starts[each], kind=CUT_RESTART)
+            elif kept > new_starts[each] and writer is not None:
+                epoch = await _last_epoch(self._destination, each, kept)
+            return _Plan(PartitionChange(each, end, common, tail.records), cut, epoch)
+
+        async with aclosing(ClusterSource(self._source, self._config)) as source:
+            planned = await for_each(self._source, partitions, partial(plan, source))
+        self._report.partitions = [each.change for each in planned.values()]
+        return planned
+
+    async def _read_checkpoints(self) -> dict[TopicPartition, MirrorCheckpoint]:
+        """Return what the link last knew about the source's leader epochs in each partition."""
+        try:
+            state = await read_state(self._destination, self._config.name, wait=False)
+        except UnknownTopicError:
+            state = LinkState()
+        return await read_checkpoints(self._destination, self._config.name, state, self._promoted.values())
+
+
+async def _common_end(
+    source: ClusterSource, partition: SourcePartition, branch: MirrorBranch, checkpoint: MirrorCheckpoint
+) -> int:
+    """Return the offset below which the old source's log agrees with that of its promoted mirror.
+
+    That is the branch, unless the source has since lost records in an unclean election.
+    """
+    offset, epoch = branch.offset, branch.source_epoch
+    while epoch != UNKNOWN_EPOCH:
+        found_epoch, end_offset = await source.epoch_end(partition, epoch)
+        offset = common_end(checkpoint, offset, found_epoch, end_offset)
+        if found_epoch in (epoch, UNKNOWN_EPOCH):
+            break
+        if not checkpoint.epochs:  # The link's offsets have expired, so no record is known to be shared.
+            return 0
+        epoch = epoch_at(checkpoint, offset - 1)
+    return offset
+
+
+async def _last_epoch(client: Client, partition: TopicPartition, end_offset: int) -> SourceEpoch:
+    """Return the leader epoch of the record before `end_offset`."""
+    async with aclosing(read_partition(client, partition, end_offset - 1, end_offset)) as frames:
+        header, _ = await anext(frames)
+    return SourceEpoch(epoch=header.leader_epoch, start_offset=end_offset - 1)

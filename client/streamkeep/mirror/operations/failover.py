@@ -1,0 +1,332 @@
+"""Makes mirror topics writable at their restore point, using only the destination cluster.
+
+    mirror --> promoting --save tails, commit offsets--> promoting with cuts --abort, skip--> writable
+
+Nothing is destroyed before the cuts, which are recorded for all topics in one metadata entry, together with
+the branches. A repeated run therefore starts over unless it finds branches, and then needs no restore point.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import aclosing, closing
+from functools import partial
+from typing import NamedTuple
+
+from streamkeep.client import Client
+from streamkeep.mirror.appending import MirrorAppends
+from streamkeep.mirror.catalog import topics_of_link
+from streamkeep.mirror.checkpoints import epoch_at
+from streamkeep.mirror.config import check_link_name
+from streamkeep.mirror.diverged import DivergedWriter, find_tail, is_commit_marker, read_partition
+from streamkeep.mirror.group_offsets import commit_groups
+from streamkeep.mirror.operations import plans
+from streamkeep.mirror.operations.plans import (
+    MirrorOperationError,
+    PartitionChange,
+    Report,
+    change_to,
+    listed,
+)
+from streamkeep.mirror.operations.steps import (
+    Progress,
+    apply,
+    for_each,
+    groups_with_members,
+    offsets_of,
+    silently,
+    with_retries,
+)
+from streamkeep.mirror.state import LinkState, read_checkpoints, read_state, state_writer
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError, UnknownTopicError
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_common.records.frame import COMPACTED
+from streamkeep_common.retry import is_retriable
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import (
+    CUT_TAIL,
+    TOPIC_MIRROR,
+    TOPIC_PROMOTING,
+    TOPIC_WRITABLE,
+    MirrorBranch,
+    TopicState,
+)
+from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint
+from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
+
+
+async def failover(
+    destination: Client,
+    link: str,
+    *,
+    topics: Collection[str] = (),
+    skip: int = plans.DEFAULT_SKIP,
+    keep_all: bool = False,
+    dry_run: bool = False,
+    progress: Progress = silently,
+) -> Report:
+    """Make a link's mirror topics (default: all) writable after the loss of its source cluster.
+
+    Each partition goes back to the latest stored restore point as far as whole transactions require, and the
+    committed records that this removes are saved in `<topic>.diverged`. `keep_all` removes nothing, and so
+    may leave transactions incomplete. New records begin `skip` offsets after the kept ones.
+
+    Raises MirrorOperationError if the link is unknown, or if it has no restore point and `keep_all` is false.
+    """
+    check_link_name(link)
+    if not 0 <= skip <= plans.MAX_SKIP:
+        raise ValueError(f"skip must be from 0 to {plans.MAX_SKIP}, not {skip}")
+
+    async def attempt() -> Report:
+        selected = plans.select_topics(link, await topics_of_link(destination, link), topics)
+        mirrors = [each for each in selected if each.mirror.state in MIRROR_STATES]
+        report = Report(
+            [each.name for each in mirrors], [each.name for each in selected if each not in mirrors]
+        )
+        if mirrors:
+            promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
+            await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
+        return report
+
+    # A running link changes a mirror's version when it cuts a partition.
+    return await with_retries(
+        destination, attempt, lambda error: is_retriable(error) or isinstance(error, StaleMirrorVersionError)
+    )
+
+
+class _Plan(NamedTuple):
+    """What a promotion does to one partition, and where that leaves the source's log."""
+
+    change: PartitionChange
+    branch: MirrorBranch
+
+
+class Promotion:
+    """Makes mirror topics writable, and records what it does in `report`."""
+
+    def __init__(
+        self, client: Client, link: str, report: Report, *, keep_all: bool, progress: Progress = silently
+    ) -> None:
+        self._client = client
+        self._link = link
+        self._report = report
+        self._keep_all = keep_all
+        self._progress = progress
+
+    async def plan(self, mirrors: Sequence[TopicInfo]) -> None:
+        """Fill in the report without changing anything."""
+        if uncut := self._uncut(mirrors):
+            state = await self._checked_state(uncut)
+            ends = await offsets_of(self._client, plans.partitions_in(uncut), "latest")
+            await self._plan(uncut, state, {each: (end, end) for each, end in ends.items()}, None)
+            await self._commit_offsets(uncut, state, dry_run=True)
+
+    async def run(self, mirrors: Sequence[TopicInfo], skip: int) -> None:
+        """Cut the mirrors, abort their open transactions, skip offsets and make them writable."""
+        cut = [each for each in mirrors if plans.is_cut(each)]
+        if uncut := self._uncut(mirrors):
+            await self._checked_state(uncut)
+            promoting = await self.stop_copying(uncut)
+            state = await self._read_state(is_final=True)
+            cut += await apply(self._client, promoting, await self.prepare(promoting, state, TOPIC_PROMOTING))
+        self._progress("aborting open transactions and making the topics writable")
+        ends = await self._close_logs(cut, skip)
+        changes = [change_to(TOPIC_WRITABLE, each) for each in cut]
+        for topic, change in zip(cut, changes, strict=True):
+            for each in plans.partitions_in([topic]):
+                change.promotions.add(partition=each.partition, offset=ends[each])
+        await self.finish(cut, changes)
+
+    async def stop_copying(self, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
+        """Put the mirrors into the state `promoting`, which fences the link, and return their
+        descriptions."""
+        copying = [each for each in mirrors if each.mirror.state == TOPIC_MIRROR]
+        changed = await apply(self._client, copying, [change_to(TOPIC_PROMOTING, each) for each in copying])
+        return changed + [each for each in mirrors if each not in copying]
+
+    async def prepare(
+        self, promoting: Sequence[TopicInfo], state: LinkState, next_state: TopicState.ValueType
+    ) -> list[MirrorChange]:
+        """Save the mirrors' tails, commit the groups' offsets, and return the changes that record the cuts.
+
+        `next_state` may be writable only if the mirrors need no cut and have no open transaction.
+        """
+        async with DivergedWriter(self._client) as writer:
+            planned = await self._plan(promoting, state, await self._log_ends(promoting), writer)
+        await self._commit_offsets(promoting, state, dry_run=False)
+        changes = [change_to(next_state, each) for each in promoting]
+        for topic, change in zip(promoting, changes, strict=True):
+            for each in plans.partitions_in([topic]):
+                partition, branch = planned[each]
+                change.branches.append(branch)
+                if partition.kept_offset < partition.end_offset:
+                    change.cuts.add(partition=each.partition, offset=branch.offset, kind=CUT_TAIL)
+                if next_state == TOPIC_WRITABLE:
+                    change.promotions.add(partition=each.partition, offset=partition.end_offset)
+        return changes
+
+    async def finish(self, promoting: Sequence[TopicInfo], changes: Sequence[MirrorChange]) -> None:
+        """Apply the changes that make the topics writable, and wait until their leaders accept writes."""
+        promoted = await apply(self._client, promoting, changes)
+        await offsets_of(self._client, plans.partitions_in(promoted), "latest")
+
+    def _uncut(self, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
+        if cut := [each.name for each in mirrors if plans.is_cut(each)]:
+            self._report.warnings.append(
+                f"an interrupted failover has already cut {listed(cut)} and set the groups' offsets; "
+                f"any records that it removed are in the .diverged topics"
+            )
+        return [each for each in mirrors if not plans.is_cut(each)]
+
+    async def _read_state(self, *, is_final: bool) -> LinkState:
+        """Read the link's state. With `is_final`, first end the transaction of a link that may have
+        crashed."""
+        try:
+            if is_final:
+                async with state_writer(self._client, self._link):
+                    return await read_state(self._client, self._link)
+            return await read_state(self._client, self._link, wait=False)
+        except UnknownTopicError:
+            return LinkState()
+
+    async def _checked_state(self, mirrors: Sequence[TopicInfo]) -> LinkState:
+        state = await self._read_state(is_final=False)
+        if not self._keep_all and not any(map(state.point_of, mirrors)):
+            raise MirrorOperationError(
+                f"link {self._link} has stored no restore point for {listed(each.name for each in mirrors)}, "
+                f"so the copy is incomplete",
+                advice="Nothing was changed. To use whatever has been copied, add --keep-all.",
+            )
+        return state
+
+    async def _log_ends(self, promoting: Sequence[TopicInfo]) -> dict[TopicPartition, tuple[int, int]]:
+        """Return each partition's last stable offset and log end, once all its records are replicated."""
+        partitions = plans.partitions_in(promoting)
+
+        async def ends(appends: MirrorAppends, each: TopicPartition) -> tuple[int, int]:
+            topic = partitions[each]
+            with closing(await appends.open(each, topic.topic_id, topic.mirror.version)) as appender:
+                return appender.stored.last_stable_offset, appender.end_offset
+
+        async with aclosing(MirrorAppends(self._client)) as appends:
+            return await for_each(self._client, partitions, partial(ends, appends))
+
+    async def _plan(
+        self,
+        mirrors: Sequence[TopicInfo],
+        state: LinkState,
+        ends: Mapping[TopicPartition, tuple[int, int]],
+        writer: DivergedWriter | None,
+    ) -> dict[TopicPartition, _Plan]:
+        """Decide where each partition is cut, and save its tail if `writer` is given."""
+        partitions = plans.partitions_in(mirrors)
+        checkpoints = await read_checkpoints(self._client, self._link, state, mirrors)
+        points = {
+            each: plans.point_to_keep(state.point_of(topic), topic, each.partition)
+            for each, topic in partitions.items()
+        }
+        self._describe_points(mirrors, state, points, ends)
+
+        async def plan(each: TopicPartition) -> _Plan:
+            topic = partitions[each]
+            # Kafka's batches are all copied as compacted ones, and its restore points ignore transactions.
+            point = None if self._keep_all or plans.is_from_kafka(topic) else points[each]
+            return await self._plan_partition(
+                each, topic, point, ends[each], checkpoint=checkpoints[each], writer=writer
+            )
+
+        planned = await for_each(self._client, partitions, plan)
+        self._report.partitions = [each.change for each in planned.values()]
+        return planned
+
+    async def _plan_partition(
+        self,
+        partition: TopicPartition,
+        topic: TopicInfo,
+        point: PartitionPoint | None,
+        ends: tuple[int, int],
+        *,
+        checkpoint: MirrorCheckpoint,
+        writer: DivergedWriter | None,
+    ) -> _Plan:
+        (stable, end), saved = ends, 0
+        kept = end if point is None else await _first_lost(self._client, partition, point.end_offset, end)
+        if point is not None and kept < end:
+            stable = min(point.stable_offset, kept)
+            tail = await find_tail(self._client, partition, kept, end, stable_offset=stable)
+            if writer is not None:
+                await writer.save(partition, tail, end, label=plans.cut_label("failover", topic))
+            saved = tail.records
+        epoch = epoch_at(checkpoint, kept - 1)
+        branch = MirrorBranch(
+            partition=partition.partition, offset=kept, source_epoch=epoch, stable_offset=stable
+        )
+        return _Plan(PartitionChange(partition, end, kept, saved), branch)
+
+    def _describe_points(
+        self,
+        mirrors: Sequence[TopicInfo],
+        state: LinkState,
+        points: Mapping[TopicPartition, PartitionPoint | None],
+        ends: Mapping[TopicPartition, tuple[int, int]],
+    ) -> None:
+        times_ms = [stored.point.time_ms for stored in map(state.point_of, mirrors) if stored is not None]
+        self._report.point_time_ms = min(times_ms, default=None)
+        if short := [
+            each for each, point in points.items() if point is None or ends[each][1] < point.end_offset
+        ]:
+            self._report.warnings.append(
+                f"the restore point does not cover {listed(short)}: everything that was copied is kept, but "
+                f"records may be missing there and transactions incomplete"
+            )
+
+    async def _commit_offsets(self, mirrors: Sequence[TopicInfo], state: LinkState, *, dry_run: bool) -> None:
+        stored = [each for each in map(state.point_of, mirrors) if each is not None]
+        groups, report = plans.groups_of(stored), self._report
+        failed: dict[str, StreamkeepError] = {}
+        if dry_run:
+            active = await groups_with_members(self._client, groups)
+        else:
+            by_name, points = {each.name: each for each in mirrors}, [each.point for each in stored]
+            timeout_s = self._client.request_timeout_s
+            active, failed = await commit_groups(self._client, points, by_name, timeout_s=timeout_s)
+        for group, error in sorted(failed.items()):
+            if error.retriable or isinstance(error, StaleMirrorVersionError):
+                raise error
+            report.warnings.append(f"the offsets of group {group} could not be set: {error.message}")
+        report.groups, report.active_groups = sorted(set(groups).difference(active, failed)), active
+
+    async def _close_logs(self, cut: Sequence[TopicInfo], skip: int) -> dict[TopicPartition, int]:
+        """Abort each partition's open transactions, skip offsets, and return its final log end."""
+        partitions = plans.partitions_in(cut)
+        branches = {
+            (topic.name, each.partition): each.offset for topic in cut for each in topic.mirror.branches
+        }
+
+        async def close(appends: MirrorAppends, each: TopicPartition) -> int:
+            topic = partitions[each]
+            with closing(await appends.open(each, topic.topic_id, topic.mirror.version)) as appender:
+                if appender.end_offset < branches[each]:
+                    self._report.warnings.append(
+                        f"{each} was compacted beyond its cut, and now ends at offset {appender.end_offset}"
+                    )
+                if appender.stored.last_stable_offset < appender.end_offset:
+                    await appender.abort_open_transactions()
+                appender.skip_to(branches[each] + skip)
+                return (await appender.flush()).end_offset
+
+        async with aclosing(MirrorAppends(self._client)) as appends:
+            return await for_each(self._client, partitions, partial(close, appends))
+
+
+async def _first_lost(client: Client, partition: TopicPartition, point_offset: int, end_offset: int) -> int:
+    """Return the offset of the first commit marker or compacted batch after a restore point, or the log end.
+
+    Either could make visible a transaction that other partitions have not received.
+    """
+    async with aclosing(read_partition(client, partition, point_offset, end_offset)) as frames:
+        async for header, _ in frames:
+            if is_commit_marker(header) or header.leader_flags & COMPACTED:
+                return header.base_offset
+    return end_offset

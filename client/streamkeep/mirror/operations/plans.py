@@ -1,0 +1,273 @@
+"""Decides what a switchover, failover or failback does, and describes the result. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.points import partitions_of, point_of_partition
+from streamkeep.mirror.state import LinkState
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.mirroring import MIRROR_STATES, state_name
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_PROMOTING, TOPIC_WRITABLE, TopicState
+from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint
+from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
+
+DEFAULT_SKIP: Final = 10_000_000
+"""How many offsets a failover skips, so that new records do not reuse the offsets of lost ones."""
+MAX_SKIP: Final = 2**32
+
+_NAMES_SHOWN: Final = 5
+
+Positions = dict[tuple[str, int], int]
+"""A topic's offsets, by group name and partition number. The group "" stands for the log ends."""
+
+
+class MirrorOperationError(StreamkeepError):
+    """A switchover, failover, failback or drill cannot continue, because of the state of the two clusters."""
+
+    advice = "`streamctl mirror status` shows the state of the link's topics."
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionChange:
+    """What an operation does to one partition.
+
+    The log ended at `end_offset` and keeps the offsets below `kept_offset`. `saved_records` committed records
+    are copied to `<topic>.diverged` before the rest is cut.
+    """
+
+    topic_partition: TopicPartition
+    end_offset: int
+    kept_offset: int
+    saved_records: int = 0
+
+
+@dataclass(slots=True)
+class Report:
+    """What a switchover, failover or failback has done or, in a dry run, would do."""
+
+    topics: list[str] = field(default_factory=list)
+    """The topics whose state changes."""
+    unchanged_topics: list[str] = field(default_factory=list)
+    """The topics that were already in the requested state."""
+    partitions: list[PartitionChange] = field(default_factory=list)
+    point_time_ms: int | None = None
+    """When the source took the restore point that the operation uses, in ms since 1970-01-01 UTC."""
+    groups: list[str] = field(default_factory=list)
+    """The groups whose offsets are set to those of the restore point."""
+    active_groups: list[str] = field(default_factory=list)
+    """The groups whose offsets are left alone, because they have members in the destination cluster."""
+    pause_ms: int | None = None
+    """For a switchover, the time from freezing the source until the destination accepted writes."""
+    warnings: list[str] = field(default_factory=list)
+
+    @property
+    def saved_records(self) -> int:
+        """The number of committed records that are copied to `.diverged` topics."""
+        return sum(each.saved_records for each in self.partitions)
+
+
+def listed(names: Iterable[object]) -> str:
+    """Return the first few names for a message, followed by the number of the others."""
+    texts = sorted(map(str, names))
+    more = len(texts) - _NAMES_SHOWN
+    return ", ".join(texts[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def partitions_in(topics: Iterable[TopicInfo]) -> dict[TopicPartition, TopicInfo]:
+    """Return every partition of these topics, each with its topic's description."""
+    return {
+        TopicPartition(topic.name, each.partition): topic for topic in topics for each in topic.partitions
+    }
+
+
+def change_to(state: TopicState.ValueType, topic: TopicInfo) -> MirrorChange:
+    """Return a change of the topic's mirror state, which fails if the topic has changed since it was read."""
+    return MirrorChange(topic_id=topic.topic_id, expected_version=topic.mirror.version, state=state)
+
+
+def select_topics(link: str, of_link: Mapping[str, TopicInfo], wanted: Collection[str]) -> list[TopicInfo]:
+    """Return the link's topics that are named in `wanted`, or all of them if `wanted` is empty."""
+    if not of_link:
+        raise MirrorOperationError(
+            f"the destination cluster has no topics of a mirror link named {link}",
+            advice="Check the link's name and direction: `streamctl mirror list` shows a cluster's links.",
+        )
+    if unknown := set(wanted) - of_link.keys():
+        raise MirrorOperationError(f"link {link} does not mirror {listed(unknown)}")
+    return [topic for name, topic in of_link.items() if not wanted or name in wanted]
+
+
+def is_cut(mirror: TopicInfo) -> bool:
+    """Return whether a failover has cut the topic, so that the only way forward is to make it writable."""
+    return mirror.mirror.state == TOPIC_PROMOTING and bool(mirror.mirror.branches)
+
+
+def point_to_keep(stored: StoredPoint | None, mirror: TopicInfo, partition: int) -> PartitionPoint | None:
+    """Return a partition's part of the stored restore point, or None if the partition has no valid point.
+
+    A partition that was added after the point was empty at that time.
+    """
+    if stored is not None and partition >= len(stored.point.topics[0].partitions):
+        return PartitionPoint()
+    return point_of_partition(stored, mirror, partition)
+
+
+def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
+    """Raise MirrorOperationError unless `mirror` was copied from `source`, a topic of the other cluster."""
+    origin_id = source.mirror.origin_id or source.topic_id
+    if (origin_id, source.topic_id) != (mirror.mirror.origin_id, mirror.mirror.peer_topic_id):
+        raise MirrorOperationError(
+            f"topic {source.name} of the source cluster is not the topic that the destination has copied",
+            advice="If the topic was deleted and created again, name the other topics with --topic. "
+            "Otherwise check the link file's source.",
+        )
+
+
+def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
+    """Raise MirrorOperationError unless the topic `source` can become a mirror of its promoted copy."""
+    if promoted.mirror.state != TOPIC_WRITABLE:
+        raise MirrorOperationError(
+            f"topic {promoted.name} is in the state {state_name(promoted.mirror.state)} in the destination "
+            f"cluster, so there is no failover to fail back from",
+            advice="Finish the failover first. If it went the other way, add or remove --reverse.",
+        )
+    if not promoted.mirror.branches or _last_promotion(source) > _last_promotion(promoted):
+        raise MirrorOperationError(
+            f"the latest failover of topic {source.name} was to the source cluster, not from it",
+            advice="Add or remove --reverse.",
+        )
+    check_same_topic(source, promoted)
+    if len(source.partitions) > len(promoted.partitions):
+        raise MirrorOperationError(
+            f"topic {source.name} has {len(source.partitions)} partitions in the source cluster, but only "
+            f"{len(promoted.partitions)} in the destination",
+            advice="Add the missing partitions in the destination cluster, and try again.",
+        )
+
+
+def _last_promotion(topic: TopicInfo) -> tuple[int, int]:
+    """Return a value that is greater for whichever copy of a topic was promoted later."""
+    mirror = topic.mirror
+    return sum(each.offset for each in mirror.branches), sum(each.offset for each in mirror.promotions)
+
+
+def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:
+    """Return whether a stored point holds everything that a frozen source topic will ever contain.
+
+    That is so if the leaders reported the point's ends after the freeze, and no transaction was open.
+    """
+    points = () if stored is None else stored.point.topics[0].partitions
+    return len(points) == len(frozen.partitions) and all(
+        point.leader_epoch >= partition.leader_epoch and point.stable_offset == point.end_offset
+        for point, partition in zip(points, frozen.partitions, strict=True)
+    )
+
+
+def ends_of(stored: Iterable[StoredPoint | None]) -> dict[TopicPartition, int]:
+    """Return the end offset of each partition in the stored restore points."""
+    points = (each.point for each in stored if each is not None)
+    return {each: partition.end_offset for point in points for each, partition in partitions_of(point)}
+
+
+def groups_of(stored: Iterable[StoredPoint | None]) -> list[str]:
+    """Return the names of the groups that have offsets in the stored restore points."""
+    return sorted({group.group for each in stored if each is not None for group in each.point.groups})
+
+
+def is_from_kafka(mirror: TopicInfo) -> bool:
+    """Return whether a mirror's source is a topic of Apache Kafka."""
+    return not mirror.mirror.peer_topic_id
+
+
+def cut_label(operation: str, topic: TopicInfo) -> str:
+    """Return a name for an operation's cut of a topic, which stays the same if the operation is repeated."""
+    return f"{operation}-{topic.topic_id.hex()[-8:]}-{topic.mirror.version}"
+
+
+def plan_switchover(sources: Mapping[str, TopicInfo], mirrors: Collection[TopicInfo]) -> list[TopicInfo]:
+    """Return those of the destination's topics that a switchover has yet to move, or to finish moving.
+
+    `sources` has the source cluster's topics by name. Raises MirrorOperationError if a topic cannot be moved.
+    """
+    check_not_cut(mirrors)
+    moving = []
+    for mirror in mirrors:
+        source, is_promoted = sources.get(mirror.name), mirror.mirror.state not in MIRROR_STATES
+        if is_promoted and (source is None or source.mirror.state in MIRROR_STATES):
+            continue
+        if source is None or source.mirror.state in MIRROR_STATES:
+            raise MirrorOperationError(
+                f"the source cluster has no writable topic {mirror.name}",
+                advice="Name the other topics with --topic, or promote this one with a failover.",
+            )
+        check_same_topic(source, mirror)
+        if is_promoted:
+            check_promoted(source, mirror)
+        moving.append(mirror)
+    return moving
+
+
+def check_promoted(source: TopicInfo, promoted: TopicInfo) -> None:
+    """Raise MirrorOperationError unless a switchover has frozen `source` and then promoted its mirror."""
+    ends = {each.partition: each.offset for each in promoted.mirror.promotions}
+    is_exact = all(ends.get(each.partition) == each.offset for each in promoted.mirror.branches)
+    if source.mirror.state != TOPIC_FROZEN or not is_exact:
+        raise MirrorOperationError(
+            f"topic {source.name} was promoted by a failover, so the two clusters may have different records",
+            advice="Run `streamctl mirror failback` first.",
+        )
+    check_may_demote(source, promoted)
+
+
+def check_not_cut(mirrors: Iterable[TopicInfo]) -> None:
+    """Raise MirrorOperationError if a failover of one of the mirrors was interrupted after its cut."""
+    if cut := [each.name for each in mirrors if is_cut(each)]:
+        raise MirrorOperationError(
+            f"a failover of {listed(cut)} was interrupted", advice="Run `streamctl mirror failover` again."
+        )
+
+
+def check_complete(frozen: Iterable[TopicInfo], promoting: Iterable[TopicInfo], state: LinkState) -> None:
+    """Raise MirrorOperationError unless the mirrors still hold the final points of their frozen sources."""
+    sources = {each.name: each for each in frozen}
+    for mirror in promoting:
+        stored = state.point_of(mirror)
+        points = [point_of_partition(stored, mirror, each.partition) for each in mirror.partitions]
+        if (
+            mirror.mirror.state != TOPIC_PROMOTING
+            or None in points
+            or not has_ended_since(stored, sources[mirror.name])
+        ):
+            raise MirrorOperationError(
+                f"topic {mirror.name} changed in the destination cluster during the switchover",
+                advice="Run the switchover again, or make the source writable with --cancel.",
+            )
+
+
+def positions_of(point: RestorePoint, config: LinkConfig) -> dict[str, Positions]:
+    """Return each topic's end offsets in a restore point, and the offsets of the groups that a link
+    copies."""
+    positions: dict[str, Positions] = {each.topic: {} for each in point.topics}
+    for (topic, number), partition in partitions_of(point):
+        positions[topic]["", number] = partition.end_offset
+    for group in (each for each in point.groups if config.selects_group(each.group)):
+        for offsets in group.topics:
+            positions[offsets.topic] |= {
+                (group.group, each.partition): each.offset for each in offsets.partitions
+            }
+    return positions
+
+
+def check_unchanged(before: Mapping[str, Positions], after: Mapping[str, Positions]) -> None:
+    """Raise MirrorOperationError if Kafka's clients have written to a topic or committed offsets in it."""
+    if changed := [topic for topic, positions in before.items() if after.get(topic) != positions]:
+        raise MirrorOperationError(
+            f"clients are still using {listed(changed)} in Kafka",
+            advice="Stop all of their producers and consumers, and run the switchover again.",
+        )

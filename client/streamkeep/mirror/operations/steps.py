@@ -1,0 +1,239 @@
+"""The steps that several mirror operations share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from functools import partial
+from typing import Final, Self, TypeVar
+
+from streamkeep.admin.admin import Admin
+from streamkeep.admin.mirror_topics import alter_mirrors
+from streamkeep.client import Client
+from streamkeep.compacted import Loader
+from streamkeep.mirror.catalog import describe_topics
+from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, ends_of, listed, partitions_in
+from streamkeep.mirror.state import LinkState, state_name
+from streamkeep.offsets import Isolation, OffsetQuestion
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StreamkeepError, TimedOutError, UnknownGroupError
+from streamkeep_common.retry import RetryPolicy, call_with_retries, is_retriable
+from streamkeep_common.tasks import cancel_and_wait, start_task
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_WRITABLE
+
+TRANSACTION_WAIT_S: Final = 10.0
+"""How long the open transactions of a frozen topic may take to end before they are aborted."""
+POLL_S: Final = 0.05
+LINK_ADVICE: Final = "Check the link with `streamctl mirror status`, and run the command again."
+
+Progress = Callable[[str], None]
+"""Receives a sentence for the operator when an operation begins a step."""
+
+T = TypeVar("T")
+
+
+def silently(_message: str) -> None:
+    """Discard a progress message."""
+
+
+def admin_of(client: Client) -> Admin:
+    """Return an admin that shares the client's connections and request timeout."""
+    return Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+
+
+async def with_retries(
+    client: Client,
+    step: Callable[[], Awaitable[T]],
+    retriable: Callable[[BaseException], bool] = is_retriable,
+) -> T:
+    """Repeat a step after retriable errors, such as a leader change, for the client's request timeout."""
+    policy = RetryPolicy(first_wait_ms=20, max_wait_ms=500, budget_ms=round(client.request_timeout_s * 1_000))
+    return await call_with_retries(
+        step, clock=client.clock, rng=client.rng, policy=policy, retriable=retriable
+    )
+
+
+async def for_each(
+    client: Client,
+    partitions: Collection[TopicPartition],
+    step: Callable[[TopicPartition], Awaitable[T]],
+    *,
+    at_once: int = 50,
+) -> dict[TopicPartition, T]:
+    """Run a step for many partitions concurrently, with retries. The first failure cancels the others."""
+    slots = asyncio.Semaphore(at_once)
+
+    async def run(partition: TopicPartition) -> T:
+        async with slots:
+            return await with_retries(client, partial(step, partition))
+
+    tasks = [start_task(run(each)) for each in partitions]
+    try:
+        return dict(zip(partitions, await asyncio.gather(*tasks), strict=True))
+    finally:
+        await cancel_and_wait(*tasks)
+
+
+async def offsets_of(
+    client: Client,
+    partitions: Iterable[TopicPartition],
+    question: OffsetQuestion,
+    isolation: Isolation = "read_uncommitted",
+) -> dict[TopicPartition, int]:
+    """Look up the same kind of offset in each partition. Raises the first partition's error, if any fails."""
+    found = await admin_of(client).list_offsets(dict.fromkeys(partitions, question), isolation=isolation)
+    return {each: answer.offset for each, answer in found.values_or_raise().items()}
+
+
+async def namesakes(client: Client, topics: Iterable[TopicInfo]) -> dict[str, TopicInfo]:
+    """Describe the cluster's topics that have the same names as these topics of another cluster."""
+    names = {each.name for each in topics}
+    return await describe_topics(client, lambda each: each.name in names)
+
+
+async def apply(
+    client: Client, topics: Sequence[TopicInfo], changes: Iterable[MirrorChange]
+) -> list[TopicInfo]:
+    """Change the mirror state of topics atomically, and return their new descriptions.
+
+    `changes` has one change for each topic. On return the client's metadata has the new leader epochs, so
+    that a broker which has not learned of the change cannot answer the client's requests.
+    """
+    if not topics:
+        return []
+    records = await alter_mirrors(client, changes)
+
+    async def describe() -> list[TopicInfo]:
+        await client.metadata.refresh(at_once=True)
+        described, views = (
+            await namesakes(client, topics),
+            await client.metadata.topics([each.name for each in topics], timeout_s=client.request_timeout_s),
+        )
+        for topic, record in zip(topics, records, strict=True):
+            known = described.get(topic.name), views[topic.name]
+            if any(getattr(each, "mirror", topic.mirror).version < record.version for each in known):
+                raise TimedOutError(f"no coordinator has reported the new state of topic {topic.name}")
+            described[topic.name].mirror.CopyFrom(record)  # A later change must make the next one fail.
+        return [described[each.name] for each in topics]
+
+    return await with_retries(client, describe)
+
+
+async def freeze(client: Client, topics: Sequence[TopicInfo], link: str, peer: Client) -> list[TopicInfo]:
+    """Freeze those of the topics that are writable, and return the descriptions of all.
+
+    `peer` is a client of the cluster to which the writers move.
+    """
+    writable = [each for each in topics if each.mirror.state == TOPIC_WRITABLE]
+    changes = [change_to(TOPIC_FROZEN, each) for each in writable]
+    peer_cluster_id = (await admin_of(peer).describe_cluster()).cluster_id
+    for change in changes:
+        change.link, change.peer_cluster_id = link, peer_cluster_id
+    frozen = {each.name: each for each in await apply(client, writable, changes)}
+    return [frozen.get(each.name, each) for each in topics]
+
+
+async def end_transactions(client: Client, frozen: Iterable[TopicInfo], progress: Progress) -> list[str]:
+    """Wait until frozen topics have no open transaction, and return the ids of those that had to be
+    aborted."""
+    clock, partitions = client.clock, list(partitions_in(frozen))
+    began_s, is_announced = clock.monotonic(), False
+    aborted: dict[str, None] = {}
+    while partitions := await _with_open_transactions(client, partitions):
+        waited_s = clock.monotonic() - began_s
+        if waited_s > TRANSACTION_WAIT_S + client.request_timeout_s:
+            raise MirrorOperationError(
+                f"transactions are still open in {listed(partitions)}",
+                advice="`streamctl transaction list` shows them. End them, and run the command again.",
+            )
+        if waited_s > TRANSACTION_WAIT_S:
+            aborted |= dict.fromkeys(await _abort_transactions(admin_of(client), partitions))
+        elif waited_s > 1 and not is_announced:
+            progress(f"waiting up to {TRANSACTION_WAIT_S:g} s for open transactions in {listed(partitions)}")
+            is_announced = True
+        await clock.sleep(POLL_S * (4 if is_announced else 1))
+    return list(aborted)
+
+
+async def _with_open_transactions(client: Client, partitions: list[TopicPartition]) -> list[TopicPartition]:
+    stable = await offsets_of(client, partitions, "latest", "read_committed")
+    ends = await offsets_of(client, partitions, "latest")
+    return [each for each in partitions if stable[each] < ends[each]]
+
+
+async def _abort_transactions(admin: Admin, partitions: list[TopicPartition]) -> list[str]:
+    aborted = []
+    for each in await admin.list_open_transactions(partitions):
+        if each.transactional_id is None:
+            await admin.abort_hanging_transaction(each)
+            aborted.append(f"producer {each.producer_id}")
+        elif each.transactional_id and await admin.abort_transaction(each.transactional_id):
+            aborted.append(each.transactional_id)
+    return aborted
+
+
+async def groups_with_members(client: Client, groups: Collection[str]) -> list[str]:
+    """Return those of the groups that have members in the cluster."""
+    described = await admin_of(client).describe_groups(groups)
+    for error in described.failed.values():
+        if not isinstance(error, UnknownGroupError):
+            raise error
+    return [
+        name for name, each in described.items() if not isinstance(each, StreamkeepError) and each.members
+    ]
+
+
+class StoredPoints:
+    """Follows the restore points that a link stores in its destination. Use it with `async with`."""
+
+    def __init__(self, destination: Client, link: str) -> None:
+        self.state = LinkState()
+        self._clock = destination.clock
+        self._link = link
+        self._loader = Loader(destination, self.state.apply)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._loader.close()
+
+    async def read(self) -> None:
+        """Bring `state` up to date."""
+        if not self._loader.partition_count:
+            await self._loader.assign({TopicPartition(state_name(self._link), 0): None})
+        await self._loader.catch_up(wait=False)
+
+    async def wait(
+        self, mirrors: Sequence[TopicInfo], is_behind: Callable[[TopicInfo], bool], timeout_s: float
+    ) -> None:
+        """Read new points until no mirror is behind. Raises MirrorOperationError after `timeout_s`."""
+        deadline_s = self._clock.monotonic() + timeout_s
+        await self.read()
+        while behind := [each.name for each in mirrors if is_behind(each)]:
+            if self._clock.monotonic() > deadline_s:
+                raise MirrorOperationError(
+                    f"link {self._link} is not running, or did not catch up with {listed(behind)} within "
+                    f"{timeout_s:g} s",
+                    advice=LINK_ADVICE,
+                )
+            await self._clock.sleep(POLL_S)
+            await self.read()
+
+    async def wait_for_source(
+        self, source: Client, topics: Iterable[TopicInfo], mirrors: Sequence[TopicInfo], timeout_s: float
+    ) -> None:
+        """Wait for a new point that holds everything that the source's `topics` contain now."""
+        await self.read()
+        ends = await offsets_of(source, partitions_in(topics), "latest")
+        before = {each.name: self.state.point_of(each) for each in mirrors}
+
+        def is_behind(mirror: TopicInfo) -> bool:
+            point = self.state.point_of(mirror)
+            reached = ends_of([point])
+            return point is before[mirror.name] or any(
+                reached.get(each, -1) < ends.get(each, -1) for each in partitions_in([mirror])
+            )
+
+        await self.wait(mirrors, is_behind, timeout_s)

@@ -1,0 +1,281 @@
+"""Moves the writers of topics to a link's destination without losing a record, or cancels such a move.
+
+    source:       writable --> frozen ---------------------------------------------> mirror
+    destination:  mirror ------------ reaches the frozen ends --> promoting --> writable
+
+The two sides must never be writable together, even if a switchover races with its cancellation. Each of the
+two therefore changes the version of the other side's topics before it makes its own side writable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from streamkeep.client import Client
+from streamkeep.mirror.catalog import describe_topics, topics_of_link
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.operations import plans
+from streamkeep.mirror.operations.failback import Demotion
+from streamkeep.mirror.operations.failover import Promotion
+from streamkeep.mirror.operations.plans import MirrorOperationError, Report, change_to, listed
+from streamkeep.mirror.operations.steps import (
+    LINK_ADVICE,
+    Progress,
+    StoredPoints,
+    apply,
+    end_transactions,
+    freeze,
+    groups_with_members,
+    namesakes,
+    offsets_of,
+    silently,
+    with_retries,
+)
+from streamkeep.mirror.source import Source
+from streamkeep.mirror.state import LinkState
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
+
+MAX_LAG_S: Final = 10.0
+"""A switchover begins only if the link copies what the source has within this time."""
+CATCH_UP_S: Final = 30.0
+"""How long the link may take to copy the last records of the frozen topics."""
+KAFKA_QUIET_S: Final = 10.0
+"""How long a Kafka source must stay unchanged before a switchover, since it cannot be frozen."""
+
+
+async def switchover(
+    config: LinkConfig,
+    source: Client,
+    destination: Client,
+    *,
+    topics: Collection[str] = (),
+    dry_run: bool = False,
+    progress: Progress = silently,
+) -> Report:
+    """Make a link's topics (default: all) writable in its destination, and mirrors in its source.
+
+    The link must be running, and the groups that read the topics must have no members in the source. Raises
+    MirrorOperationError if that is not so, and then leaves the source writable.
+    """
+    report = Report()
+
+    async def attempt() -> None:
+        selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
+        names = {each.name for each in selected}
+        old = await describe_topics(
+            source, lambda each: each.name in names or config.selects_topic(each.name)
+        )
+        moving = plans.plan_switchover(old, selected)
+        report.topics = sorted({*report.topics, *(each.name for each in moving)})
+        report.unchanged_topics = sorted(names.difference(report.topics))
+        uncopied = [name for name, each in old.items() if name not in names and not each.mirror.link]
+        if uncopied and not topics and any(old[each.name].mirror.state == TOPIC_WRITABLE for each in moving):
+            raise MirrorOperationError(f"the link has not copied {listed(uncopied)}", advice=LINK_ADVICE)
+        if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
+            move = _Move(config, source, destination, report, progress)
+            await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
+        if moving and not dry_run:
+            old, new = await namesakes(source, moving), await namesakes(destination, moving)
+            pairs, demoted = [(old[each.name], new[each.name]) for each in moving], Report()
+            for pair in pairs:
+                plans.check_promoted(*pair)
+            await Demotion(config, source, destination, pairs, demoted, progress=progress).run()
+
+    await with_retries(source, attempt)
+    return report
+
+
+class _Move:
+    """Freezes the source's topics, and promotes their mirrors once those have everything."""
+
+    def __init__(
+        self, config: LinkConfig, source: Client, destination: Client, report: Report, progress: Progress
+    ) -> None:
+        self._config = config
+        self._source = source
+        self._destination = destination
+        self._report = report
+        self._progress = progress
+        self._promotion = Promotion(destination, config.name, report, keep_all=True)
+
+    async def run(self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], *, dry_run: bool) -> None:
+        if not dry_run:
+            mirrors = await _resume_copying(self._destination, mirrors)
+        async with StoredPoints(self._destination, self._config.name) as stored:
+            if any(each.mirror.state == TOPIC_WRITABLE for each in old):
+                await self._check_ready(old, mirrors, stored)
+            if dry_run:
+                await self._promotion.plan(mirrors)
+                return
+            self._progress("freezing the source's topics")
+            began_s = self._source.clock.monotonic()
+            frozen = await freeze(self._source, old, self._config.name, self._destination)
+            try:
+                await self._wait_for_last_records(frozen, mirrors, stored)
+            except MirrorOperationError as error:
+                await cancel_switchover(
+                    self._config, self._source, self._destination, topics=[each.name for each in old]
+                )
+                raise MirrorOperationError(
+                    f"{error.message}; the switchover was cancelled, and the source is writable again",
+                    advice=error.advice,
+                ) from error
+        self._progress("making the destination's topics writable")
+        # The link may have added partitions or made cuts since the mirrors were described.
+        promoting = await self._promotion.stop_copying(
+            list((await namesakes(self._destination, mirrors)).values())
+        )
+        plans.check_complete(frozen, promoting, stored.state)
+        changes = await self._promotion.prepare(promoting, stored.state, TOPIC_WRITABLE)
+        await apply(self._source, frozen, [change_to(TOPIC_FROZEN, each) for each in frozen])
+        await self._promotion.finish(promoting, changes)
+        self._report.pause_ms = round((self._source.clock.monotonic() - began_s) * 1_000)
+
+    async def _check_ready(
+        self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
+    ) -> None:
+        """Raise MirrorOperationError unless the link is running and up to date, and the groups are empty."""
+        self._progress("checking that the link is up to date")
+        await stored.read()
+        await self._check_groups(mirrors, stored.state)
+        await stored.wait_for_source(self._source, old, mirrors, MAX_LAG_S)
+
+    async def _wait_for_last_records(
+        self, frozen: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
+    ) -> None:
+        if aborted := await end_transactions(self._source, frozen, self._progress):
+            self._report.warnings.append(f"the open transactions of {listed(aborted)} were aborted")
+        by_name = {each.name: each for each in frozen}
+
+        def is_behind(mirror: TopicInfo) -> bool:
+            return not plans.has_ended_since(stored.state.point_of(mirror), by_name[mirror.name])
+
+        await stored.wait(mirrors, is_behind, CATCH_UP_S)
+        await self._check_groups(mirrors, stored.state)
+
+    async def _check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:
+        _check_inactive(
+            await groups_with_members(self._source, plans.groups_of(map(state.point_of, mirrors)))
+        )
+
+
+async def _resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
+    """Hand the topics that an interrupted switchover left in the state `promoting` back to the link."""
+    promoting = [each for each in mirrors if each.mirror.state == TOPIC_PROMOTING]
+    resumed = await apply(destination, promoting, [change_to(TOPIC_MIRROR, each) for each in promoting])
+    return resumed + [each for each in mirrors if each not in promoting]
+
+
+def _check_inactive(active: Collection[str]) -> None:
+    if active:
+        raise MirrorOperationError(
+            f"these groups still have members in the source cluster: {listed(active)}",
+            advice="Stop their consumers, so that their offsets are final, and run the switchover again.",
+        )
+
+
+async def cancel_switchover(
+    config: LinkConfig,
+    source: Client,
+    destination: Client | None,
+    *,
+    topics: Collection[str] = (),
+    dry_run: bool = False,
+) -> Report:
+    """Make the topics (default: all) that an unfinished switchover has frozen writable again.
+
+    Raises MirrorOperationError if the destination has already promoted one of them. A `destination` of None
+    skips that check; use it only if the destination cluster is lost.
+    """
+    selected = list((await describe_topics(source, lambda each: config.selects_topic(each.name))).values())
+    if unknown := set(topics).difference(each.name for each in selected):
+        raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
+    selected = [each for each in selected if not topics or each.name in topics]
+    frozen = [
+        each for each in selected if (each.mirror.state, each.mirror.link) == (TOPIC_FROZEN, config.name)
+    ]
+    report = Report([each.name for each in frozen], [each.name for each in selected if each not in frozen])
+    mirrors = [] if destination is None else list((await namesakes(destination, frozen)).values())
+    if late := [
+        each.name for each in mirrors if each.mirror.state not in MIRROR_STATES or plans.is_cut(each)
+    ]:
+        raise MirrorOperationError(
+            f"it is too late to cancel, because the destination has promoted {listed(late)}",
+            advice="Run the interrupted command again to finish it. A switchover with --reverse then "
+            "moves the writers back.",
+        )
+    if not dry_run:
+        if destination is not None:
+            await apply(destination, mirrors, [change_to(TOPIC_MIRROR, each) for each in mirrors])
+        thawed = await apply(source, frozen, [change_to(TOPIC_WRITABLE, each) for each in frozen])
+        await offsets_of(source, plans.partitions_in(thawed), "latest")
+    return report
+
+
+async def switchover_from_kafka(
+    config: LinkConfig,
+    source: Source,
+    destination: Client,
+    *,
+    topics: Collection[str] = (),
+    dry_run: bool = False,
+    progress: Progress = silently,
+) -> Report:
+    """Make the mirrors (default: all) of a Kafka cluster's topics writable. There is no way back.
+
+    Kafka cannot be frozen, so its producers and consumers must be stopped first. Raises MirrorOperationError
+    if a group has members, or if an end offset or a committed offset changes within 10 s.
+    """
+    selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
+    mirrors = [each for each in selected if each.mirror.state in MIRROR_STATES]
+    report = Report([each.name for each in mirrors], [each.name for each in selected if each not in mirrors])
+    if not mirrors:
+        return report
+    promotion = Promotion(destination, config.name, report, keep_all=True)
+    plans.check_not_cut(mirrors)
+    progress(f"checking that the Kafka topics stay unchanged for {KAFKA_QUIET_S:g} s")
+    first = await _kafka_positions(config, source, mirrors)
+    await destination.clock.sleep(KAFKA_QUIET_S)
+    if dry_run:
+        plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
+        await promotion.plan(mirrors)
+        return report
+    mirrors = await _resume_copying(destination, mirrors)
+    plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
+    async with StoredPoints(destination, config.name) as stored:
+
+        def is_behind(mirror: TopicInfo) -> bool:
+            point = stored.state.point_of(mirror)
+            return point is None or plans.positions_of(point.point, config)[mirror.name] != first[mirror.name]
+
+        await stored.wait(mirrors, is_behind, CATCH_UP_S)
+    progress("making the destination's topics writable")
+    promoting = await promotion.stop_copying(list((await namesakes(destination, mirrors)).values()))
+    changes = await promotion.prepare(promoting, stored.state, TOPIC_WRITABLE)
+    try:
+        plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
+    except MirrorOperationError:
+        await _resume_copying(destination, promoting)
+        raise
+    await promotion.finish(promoting, changes)
+    return report
+
+
+async def _kafka_positions(
+    config: LinkConfig, source: Source, mirrors: Sequence[TopicInfo]
+) -> dict[str, plans.Positions]:
+    """Return the end offsets and group offsets of the mirrors' Kafka topics. Raises if a group has
+    members."""
+    described, names = (await source.describe()).topics, {each.name for each in mirrors}
+    if gone := names - described.keys():
+        raise MirrorOperationError(
+            f"Kafka no longer has {listed(gone)}",
+            advice="Name the other topics with --topic, or use a failover.",
+        )
+    point = await source.take_point([described[each] for each in sorted(names)])
+    if groups := [each.group for each in point.groups if config.selects_group(each.group)]:
+        _check_inactive(await source.active_groups(groups))
+    return plans.positions_of(point, config)
