@@ -122,6 +122,10 @@ class ProduceService(StreamService):
         """Serve a client's stream until it half-closes or disconnects, or the broker stops."""
         await self.serve(ProduceStream(self, stream))
 
+    def open_window(self) -> ProduceWindow:
+        """Return a limit on the unanswered batches of a new client."""
+        return ProduceWindow(self)
+
     async def in_turn(self, append: Callable[[], T], *, queues: bool) -> tuple[T, float]:
         """Call `append`, and return its result and its duration in seconds.
 
@@ -161,6 +165,53 @@ class ProduceService(StreamService):
         await asyncio.sleep(0)
 
 
+class ProduceWindow:
+    """Holds back one client's produce requests while too many of its batches are unanswered.
+
+    The limit is that of a `DelayWindow`, so it only takes effect while replication is falling behind.
+    """
+
+    def __init__(self, service: ProduceService) -> None:
+        self.unanswered = 0
+        """The number of the client's batches that await their result. The caller keeps this count."""
+        self._service = service
+        self._limit = DelayWindow()
+        self._room = AutoResetEvent()
+
+    @property
+    def is_full(self) -> bool:
+        return self.unanswered >= self._limit.batches
+
+    async def wait_for_room(self) -> None:
+        """Wait until the client is below its limit of unanswered batches, or the broker is closing.
+
+        Stop waiting if no batch is answered for a while: the client's partitions are then stuck rather than
+        busy, and its next request may be for other partitions.
+        """
+        self._service.delayed_streams += 1
+        try:
+            while self.is_full and self._service.closing is None:
+                if not await self._room.wait(STUCK_S):
+                    return
+        finally:
+            self._service.delayed_streams -= 1
+
+    def wake(self) -> None:
+        """Make `wait_for_room` check whether the broker is closing."""
+        self._room.set()
+
+    def answered(self, oldest_s: float, newest_s: float) -> None:
+        """Record a response's latency and adjust the limit, given when its oldest and newest batch arrived.
+
+        The time of two log flushes is subtracted from the latency first, because that much is normal and does
+        not indicate overload.
+        """
+        service, now_s = self._service, self._service.clock.monotonic()
+        service.observer.answered(now_s - oldest_s)
+        self._limit.answered(now_s - newest_s - 2 * service.flush_delay_s())
+        self._room.set()
+
+
 class PendingResult(PendingAppend):
     """A produced batch whose result has not been queued for sending to the producer yet."""
 
@@ -191,9 +242,8 @@ class ProduceStream:
         self._to_write = AutoResetEvent()
         self._room = AutoResetEvent()
         self._budget = service.budget.open_stream(self._room.set)
-        self._window = DelayWindow()
+        self._window = service.open_window()
         self._answered: list[PendingResult] = []
-        self._waiting = 0
         self._reading = True
         self._abandoned = False
         self._quick_appends = 0
@@ -219,11 +269,12 @@ class ProduceStream:
         """Wake the stream's reading and writing tasks, so that they check whether the broker is closing."""
         self._to_write.set()
         self._room.set()
+        self._window.wake()
 
     def answer(self, pending: PendingResult) -> None:
         """Queue a batch's result for the next response."""
         if not self._abandoned:
-            self._waiting -= 1
+            self._window.unanswered -= 1
             self._answered.append(pending)
             self._to_write.set()
 
@@ -247,27 +298,13 @@ class ProduceStream:
         Returns False if the broker is closing. The limits are also rechecked periodically, because the
         wake-up for freed capacity may go to another stream that has nothing to read.
         """
-        if self._waiting >= self._window.batches:
-            await self._wait_for_window()
+        if self._window.is_full:
+            await self._window.wait_for_room()
         while self._service.closing is None:
             if self._budget.has_room():
                 return True
             await self._room.wait(CLIENT_HEARTBEAT_S)
         return False
-
-    async def _wait_for_window(self) -> None:
-        """Wait until the stream is below its limit of unanswered batches.
-
-        Stop waiting if no batch is answered for a while: the stream's partitions are then stuck rather than
-        busy, and its next request may be for other partitions.
-        """
-        self._service.delayed_streams += 1
-        try:
-            while self._waiting >= self._window.batches and self._service.closing is None:
-                if not await self._room.wait(STUCK_S):
-                    return
-        finally:
-            self._service.delayed_streams -= 1
 
     async def _append_all(self, request: ProduceRequest) -> None:
         batches = request.batches
@@ -300,7 +337,7 @@ class ProduceStream:
         batch = item.batch
         payload = batch.records
         pending.charge += len(payload)
-        self._waiting += 1
+        self._window.unanswered += 1
         self._budget.charge(pending.charge)
         try:
             if not item.HasField("batch"):
@@ -334,7 +371,7 @@ class ProduceStream:
                 return
 
     def _is_finished(self) -> bool:
-        if self._waiting or len(self._answered) > MAX_RESULTS_PER_RESPONSE:
+        if self._window.unanswered or len(self._answered) > MAX_RESULTS_PER_RESPONSE:
             return False
         return not self._reading or self._service.closing is not None
 
@@ -355,19 +392,9 @@ class ProduceStream:
         )
         if answered:
             response.results.extend(map(_result, answered))
-            self._measure([pending.received_at for pending in answered])
+            received_at = [pending.received_at for pending in answered]
+            self._window.answered(min(received_at), max(received_at))
         return response, sum(pending.charge for pending in answered)
-
-    def _measure(self, received_at: list[float]) -> None:
-        """Record a response's latency, and adjust the stream's limit of unanswered batches.
-
-        The time of two log flushes is subtracted from the latency first, because that much is normal and does
-        not indicate overload.
-        """
-        service, now_s = self._service, self._service.clock.monotonic()
-        service.observer.answered(now_s - min(received_at))
-        self._window.answered(now_s - max(received_at) - 2 * service.flush_delay_s())
-        self._room.set()
 
 
 def _result(pending: PendingResult) -> ProduceResult:

@@ -141,20 +141,24 @@ class Produce:
         self._conversions = conversions
         self._cache = cache
         self._retries = call.connection.state(AwaitedRetries)
-        self._received_at_s = broker.clock.monotonic()
+        self._window = call.connection.state(broker.produce.open_window)
+        self._received_at_s = 0.0
         self._responses: list[TopicProduceResponse] = []
         self._writer: KafkaWriter | None = None
         """The producer of the request's transactional batches, once their partitions have been verified."""
         self._verification_error: StreamkeepError | None = None
+        self._batch_count = 0
         self._unfinished = 1  # the pending batches, and `start` itself
 
     async def start(self) -> None:
         """Append the batches in order. The response follows when they are replicated."""
-        request = self._request
+        if self._window.is_full:
+            await self._window.wait_for_room()
+        request, self._received_at_s = self._request, self._broker.clock.monotonic()
         invalid = ErrorCode.NONE if request.acks in (-1, 0, 1) else ErrorCode.INVALID_REQUIRED_ACKS
         if request.transactional_id is not None:
             invalid = invalid or self._call.check(WRITE, TRANSACTIONAL_ID, request.transactional_id)
-        batch_count = size_bytes = 0
+        size_bytes = 0
         for topic in request.topic_data:
             refusal = invalid or self._call.check(WRITE, TOPIC, topic.name)
             responses: list[PartitionProduceResponse] = []
@@ -162,11 +166,13 @@ class Produce:
             for item in topic.partition_data:
                 responses.append(PartitionProduceResponse(index=item.index, error_code=refusal))
                 records = item.records or b""
-                batch_count, size_bytes = batch_count + 1, size_bytes + len(records)
+                size_bytes += len(records)
+                self._batch_count += 1
+                self._window.unanswered += 1
                 if not refusal:
                     self._unfinished += 1
                     await self._append(topic.name, item.index, records, _PendingBatch(self, responses[-1]))
-        self._broker.produce.observer.produced(batch_count, size_bytes)
+        self._broker.produce.observer.produced(self._batch_count, size_bytes)
         self._call.charge(size_bytes)
         self.finish_one()
 
@@ -175,7 +181,8 @@ class Produce:
         self._unfinished -= 1
         if self._unfinished:
             return
-        self._broker.produce.observer.answered(self._broker.clock.monotonic() - self._received_at_s)
+        self._window.unanswered -= self._batch_count
+        self._window.answered(self._received_at_s, self._received_at_s)
         if self._request.acks:
             if self._call.version < _STORAGE_ERROR_SINCE:
                 hide_storage_errors(each for topic in self._responses for each in topic.partition_responses)

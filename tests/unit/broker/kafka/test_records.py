@@ -11,6 +11,7 @@ from streamkeep_broker.kafka.data_path import fetch as fetch_module
 from streamkeep_broker.kafka.wire import log_offsets, producers
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.records import FETCH, PRODUCE, READ_COMMITTED
+from streamkeep_broker.services.budget import MIN_WINDOW
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.records import Codec
 from tests.support.kafka.batches import (
@@ -261,6 +262,26 @@ async def test_acks_1_waits_for_the_replicas_and_a_retry_on_the_next_leader_is_n
     assert await epoch_end(client, epochs[1] + 1) == (0, -1, -1)
     assert (await fetch(client, "t", leader_epoch=epochs[0])).error_code == ErrorCode.FENCED_LEADER_EPOCH
     assert (await fetch(client, "t", leader_epoch=epochs[1] + 1)).error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
+
+
+@simulated(brokers=3)
+async def test_a_producer_is_held_back_while_a_follower_is_slow(world, client):
+    follower = world.brokers[followers(world)[0]].machine.process
+
+    async def appended_while_follower_pauses(count):
+        before = world.metric("produced_batches_total", leader(world))
+        follower.pause()
+        requests = [client.send(PRODUCE, produce_request("t", ONE)) for _ in range(count)]
+        await world.sleep(0.5)
+        appended = world.metric("produced_batches_total", leader(world)) - before
+        follower.resume()
+        for request in requests:
+            assert not (await client.receive(request)).responses[0].partition_responses[0].error_code
+        return appended
+
+    assert await appended_while_follower_pauses(100) == 100
+    assert await appended_while_follower_pauses(100) == MIN_WINDOW
+    assert await appended_while_follower_pauses(100) == 100
 
 
 # --- Fetch ---

@@ -208,7 +208,7 @@ async def test_a_stream_whose_batches_queue_is_not_read_until_its_window_has_roo
     clock = ManualClock()
     service = service_on(clock)
     stream = produce.ProduceStream(service, mock.Mock())
-    stream._waiting = MIN_WINDOW + 2
+    stream._window.unanswered = MIN_WINDOW + 2
 
     def answer(after_s: float) -> None:
         stream.answer(produce.PendingResult(stream, PartitionBatch(), 1, clock.now_s - after_s))
