@@ -86,6 +86,18 @@ async def stop(world: FaultyWorld, rng: random.Random) -> None:
     world.busy.discard(host.name)
 
 
+async def slow_cpu(world: FaultyWorld, rng: random.Random) -> None:
+    """Some servers are starved of CPU, so their timers fire late and their messages wait."""
+    hosts = [world.pick(rng) for _ in range(rng.randint(1, 4))]
+    processes = [host.machine.process for host in hosts if host is not None]
+    for process in processes:
+        process.callback_s = rng.choice((0.001, 0.01, 0.03))
+        note(world, "CPU slow", f"{process.name} {process.callback_s}")
+    await asyncio.sleep(rng.uniform(1.0, 8.0))
+    for process in processes:
+        process.callback_s = 0.0
+
+
 # --- disks ---
 
 

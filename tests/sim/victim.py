@@ -50,6 +50,7 @@ class Victim(SimHost, ABC):
             self.start()
         assert self.machine is not None
         wake(self.machine)
+        self.machine.process.callback_s = 0.0
         self.machine.workers.resume()
         self.machine.workers.delay_s = self.flush_s
 

@@ -265,5 +265,5 @@ FAULTS: dict[Fault, int] = {
 }
 """And how often each is chosen, relative to the others."""
 
-FAULTS_WITH_COMPACTION = FAULTS | {crash_in_swap: 4, strand_client: 7}
+FAULTS_WITH_COMPACTION = FAULTS | {crash_in_swap: 4, strand_client: 7, faults.slow_cpu: 4}
 """Pinned seeds use FAULTS, so new kinds go here, where they do not change what those seeds draw."""
