@@ -2,6 +2,7 @@
 
 Streamkeep runs beside its last release and a warmed-up Kafka, each on three nodes with three replicas. The
 systems take turns at each rate, so that they meet the same conditions. drivers/fleet_load.py is the workload.
+Afterwards, drivers/fleet_waits.py times lone records, transaction commits and offset commits.
 """
 
 import argparse
@@ -19,7 +20,7 @@ from tests.support.source import ROOT
 
 RELEASE = "a39f0403"
 PACKAGES = ("protos", "common", "client", "coordinator", "broker")
-RATES = "250,500,1000,1500,2000,3000,5000,10000"
+RATES = "250,500,750,1000,1500,2000,10000"
 WARM_S = 5
 KAFKA_WARM_RATE = 2_000
 P99_LIMIT_MS = 100
@@ -60,17 +61,32 @@ class Release(Streamkeep):
         super().__init__(WORK / "fleet-release", 3, environment=self.variables)
 
 
-def run_phases(system, phases):
-    """Run the workload, and yield each phase's result. A phase is (rate, warm-up seconds, seconds)."""
+def run_driver(system, driver, *arguments):
+    """Run a script of drivers/ with the system's own client, and yield each JSON line that it prints."""
     kind = "kafka" if isinstance(system, Kafka) else "streamkeep"
     environment = {**os.environ, **system.variables} if isinstance(system, Release) else None
-    arguments = [DRIVERS / "fleet_load.py", kind, system.bootstrap, json.dumps(phases), *system.pids()]
-    command = [str(each) for each in (system.python, *arguments)]
+    command = [str(each) for each in (system.python, DRIVERS / driver, kind, system.bootstrap, *arguments)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as workload:
-        for line in workload.stdout:
-            yield Result(**json.loads(line))
+        yield from map(json.loads, workload.stdout)
     if workload.returncode:
-        raise SystemExit(f"the workload failed with exit code {workload.returncode}")
+        raise SystemExit(f"{driver} failed with exit code {workload.returncode}")
+
+
+def run_phases(system, phases):
+    """Run the workload, and yield each phase's result. A phase is (rate, warm-up seconds, seconds)."""
+    for each in run_driver(system, "fleet_load.py", json.dumps(phases), *system.pids()):
+        yield Result(**each)
+
+
+def compare_waits(systems, rounds):
+    """Print the figures of drivers/fleet_waits.py, from the last of these interleaved rounds."""
+    figures = {}
+    for name, system in [*systems.items()] * rounds:
+        [figures[name]] = run_driver(system, "fleet_waits.py")
+    ours = figures.pop("Streamkeep")
+    for what, mine in ours.items():
+        theirs = (f"{mine / each[what]:.2f} of {name}'s {each[what]:.1f}" for name, each in figures.items())
+        print(", ".join((f"{what}: {mine:.1f}", *theirs)), flush=True)
 
 
 def start_systems(stack, peers, kafka_warm_s):
@@ -116,7 +132,8 @@ def main():
             for name, system in systems.items():
                 results[name] += run_phases(system, [(rate, WARM_S, arguments.seconds)])
                 print(f"{name:10} {results[name][-1]}", flush=True)
-    summarize(results)
+        summarize(results)
+        compare_waits(systems, rounds=2)
 
 
 if __name__ == "__main__":
