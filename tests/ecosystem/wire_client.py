@@ -71,9 +71,9 @@ def _build(cls, given):
     return cls(**values)
 
 
-def batch(*values, key=b"k", timestamp=None, producer=(-1, -1, -1), codec=0, headers=()):
+def batch(*values, key=b"k", timestamp=None, producer=(-1, -1, -1), codec=0, headers=(), transactional=False):
     """Encode one batch. `producer` is its id, epoch and first sequence number."""
-    builder = DefaultRecordBatchBuilder(2, codec, 0, *producer, 2**30)
+    builder = DefaultRecordBatchBuilder(2, codec, transactional, *producer, 2**30)
     for offset, value in enumerate(values):
         builder.append(offset, timestamp and timestamp + offset, key, value, list(headers))
     return bytes(builder.build())

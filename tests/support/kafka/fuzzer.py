@@ -197,7 +197,7 @@ def fuzz_connections(seed, inputs=400):
         )
         async with asyncio.TaskGroup() as clients:
             clients.create_task(
-                _misbehave(world, rng, _transactional_values(), inputs // 2, counts, TRANSACTION_APIS)
+                _misbehave(world, rng, _transactional_values(), inputs // 2, counts)
             )
             for _ in range(4):
                 clients.create_task(_misbehave(world, rng, values, inputs // 4, counts))
@@ -234,8 +234,8 @@ def _learn(values, api, response, rng, counts):
                 values[name] = values[f"v3_and_below_{name}"] = getattr(response, name)
 
 
-async def _misbehave(world, rng, values, inputs, counts, apis=APIS):
-    client = world.connect()
+async def _misbehave(world, rng, values, inputs, counts):
+    client, apis = world.connect(), TRANSACTION_APIS if values["transactional_id"] else APIS
     for _ in range(inputs):
         api, version, request = random_request(rng, values, apis)
         data, is_damaged = encode_request(api, request, version), rng.random() < 0.25
