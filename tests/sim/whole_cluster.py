@@ -50,7 +50,8 @@ class SimHost:
 class WholeCluster:
     """Coordinators, brokers, and a machine for clients; coordinators and brokers are numbered from 1.
 
-    Broker 2 is in the rack "rack-2", and so on.
+    Broker 2 is in the rack "rack-2", and so on. `prefix` begins every host name, so that one simulation
+    can hold several clusters.
     """
 
     def __init__(
@@ -61,19 +62,24 @@ class WholeCluster:
         brokers: int = 1,
         broker_settings: Mapping[str, str] | None = None,
         coordinator_settings: Mapping[str, str] | None = None,
+        prefix: str = "",
     ) -> None:
         self.simulation = simulation
         self.fabric = simulation.fabric
         self.rng: random.Random = simulation.rng("test")
         numbers = range(1, coordinators + 1)
-        self.coordinators = {number: SimHost(simulation, f"coordinator-{number}") for number in numbers}
-        self.brokers = {number: SimHost(simulation, f"broker-{number}") for number in range(1, brokers + 1)}
+        self.coordinators = {
+            number: SimHost(simulation, f"{prefix}coordinator-{number}") for number in numbers
+        }
+        self.brokers = {
+            number: SimHost(simulation, f"{prefix}broker-{number}") for number in range(1, brokers + 1)
+        }
         self.failures: list[Exception] = []
         self.metrics: dict[int, Metrics] = {}
         """Of each broker's last incarnation."""
         self._broker_settings = broker_settings or {}
         self._coordinator_settings = coordinator_settings or {}
-        self._client_machine = simulation.machine("client")
+        self._client_machine = simulation.machine(f"{prefix}client")
 
     @property
     def coordinator_addresses(self) -> list[str]:
@@ -88,7 +94,7 @@ class WholeCluster:
     async def start_coordinator(self, number: int = 1) -> None:
         host = self.coordinators[number]
         machine = host.boot()
-        members = [f"{each}@coordinator-{each}:7101" for each in self.coordinators]
+        members = [f"{each}@{member.name}:7101" for each, member in self.coordinators.items()]
         settings = CoordinatorSettings.of(
             {
                 "id": str(number),
