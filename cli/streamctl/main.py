@@ -85,6 +85,10 @@ SECTIONS = {
         "quorum": LazyCommand(
             "streamctl.commands.quorum.command:quorum", "Show and change the quorum of coordinators."
         ),
+        "mirror": LazyCommand(
+            "streamctl.commands.mirror.command:mirror",
+            "Copy topics to another cluster, and move clients there.",
+        ),
         "config": LazyCommand(
             "streamctl.commands.config:config",
             "Show the available and current settings of topics and servers.",

@@ -268,6 +268,32 @@ _QUEUE_SHAPES: Mapping[str, Shape] = {
     **{f"queue {verb}": {"queue": "text"} for verb in ("create", "pause", "resume", "delete")},
     **{f"queue {verb}": {"queue": "text", "dead_letters": "number"} for verb in ("redrive", "discard")},
 }
+_LINK: dict[str, Shape] = {
+    **dict.fromkeys(("name", "source", "state"), "text"),
+    "processes": "number",
+    "lag_s": "number?",
+}
+_LINK_TOPIC: Shape = {
+    "topic": "text",
+    "state": "text",
+    "detail": "text?",
+    "lag_s": "number?",
+    "lag_records": "number?",
+    **dict.fromkeys(("partitions", "holes", "lost_offsets", "cuts"), "number"),
+    "stopped": [{"partition": "number", "error": "text"}],
+    "unmapped_settings": ["text"],
+}
+_MIRROR_SHAPES: Mapping[str, Shape] = {
+    "mirror list": [_LINK],
+    "mirror status": {
+        **_LINK,
+        "reported_s": "number?",
+        "topics": [_LINK_TOPIC],
+        "errors": ["text"],
+        "active_groups": ["text"],
+    },
+    "mirror delete": {"name": "text", "deleted_topics": ["text"]},
+}
 
 SHAPES: Mapping[str, Shape] = {
     "topic create": _TOPIC_OUTCOME,
@@ -393,6 +419,7 @@ SHAPES: Mapping[str, Shape] = {
     "group delete": ["text"],
     "group delete-offsets": [{"topic": "text", "partition": "number", "committed": "number"}],
     **_QUEUE_SHAPES,
+    **_MIRROR_SHAPES,
     "transaction list": [_TRANSACTION],
     "transaction describe": _TRANSACTION,
     "transaction find-hanging": [
@@ -506,6 +533,7 @@ UNPROMISED = {
     "coordinator recover": "The coordinators that are dropped, and the state that is kept.",
     "broker undrain": "Nothing.",
     "connect worker": "Nothing.",
+    "mirror run": "Nothing.",
     "queue work": "The output of the commands that it runs.",
 }
 """Commands whose data output is not stable."""

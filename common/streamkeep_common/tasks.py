@@ -80,6 +80,20 @@ async def run_halves(reading: Coroutine[Any, Any, None], writing: Coroutine[Any,
         await cancel_and_wait(reader, writer)
 
 
+async def run_together(*work: Coroutine[Any, Any, None]) -> None:
+    """Run the coroutines concurrently until all have returned.
+
+    If one fails, the others are cancelled and its error is raised as it is, not in an exception group.
+    """
+    tasks = [start_task(each) for each in work]
+    try:
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+        for task in (each for each in tasks if each in done):
+            task.result()
+    finally:
+        await cancel_and_wait(*tasks)
+
+
 class BackgroundTasks:
     """A group of background tasks, which `name` identifies in the log.
 

@@ -18,7 +18,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
-from typing import Literal, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Literal, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -210,6 +210,9 @@ from streamkeep_proto.v1.transactions_pb2 import (
     WriteMarkersRequest,
     WriteMarkersResponse,
 )
+
+if TYPE_CHECKING:
+    from streamkeep.mirror.status import MirrorStatus
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -890,6 +893,35 @@ class Admin:
         await self.describe_queue(queue)  # It must not be a consumer group.
         if isinstance(outcome := (await self.delete_groups([queue]))[queue], StreamkeepError):
             raise outcome
+
+    # --- mirror links ---
+
+    async def list_mirrors(self) -> list[MirrorStatus]:
+        """Return the status of every mirror link that copies into this cluster, sorted by name."""
+        from streamkeep.mirror.administration import list_links
+
+        return await list_links(self, self._client)
+
+    async def describe_mirror(self, link: str) -> MirrorStatus:
+        """Return the topics, lag and errors of a mirror link that copies into this cluster, whether or not
+        the link is running. Raises UnknownTopicError if there is no such link."""
+        from streamkeep.mirror.administration import describe_link
+
+        return await describe_link(self, self._client, link)
+
+    async def delete_mirror(
+        self, link: str, *, delete_topics: bool = False, validate_only: bool = False
+    ) -> list[str]:
+        """Delete what a stopped mirror link has stored in this cluster, and return the deleted mirror topics.
+
+        Raises GroupNotEmptyError if the link is running. If the link still has read-only mirror topics, the
+        call raises InvalidRequestError unless `delete_topics` is set. Promoted topics are never deleted.
+        """
+        from streamkeep.mirror.administration import delete_link
+
+        return await delete_link(
+            self, self._client, link, delete_topics=delete_topics, validate_only=validate_only
+        )
 
     # --- transactions ---
 

@@ -134,6 +134,12 @@ class Admin(Handle):
     discard_dead_letters = _blocking(AsyncioAdmin.discard_dead_letters)
     delete_queue = _blocking(AsyncioAdmin.delete_queue)
 
+    # --- mirror links ---
+
+    list_mirrors = _blocking(AsyncioAdmin.list_mirrors)
+    describe_mirror = _blocking(AsyncioAdmin.describe_mirror)
+    delete_mirror = _blocking(AsyncioAdmin.delete_mirror)
+
     # --- transactions ---
 
     list_transactions = _blocking(AsyncioAdmin.list_transactions)

@@ -106,10 +106,17 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
             self.end_offset = step
 
     def set_limits(
-        self, *, log_start_offset: int, compaction_limit: int = 0, lag_ms: int | None = None
+        self,
+        *,
+        log_start_offset: int,
+        compaction_limit: int,
+        lag_ms: int | None,
+        on_stored: Callable[[], None],
     ) -> None:
         """Tell the leader below which offsets it may delete and compact records, and the link's lag."""
-        self._push(log_start_offset=log_start_offset, compaction_limit=compaction_limit, lag_ms=lag_ms)
+        self._push(
+            on_stored, log_start_offset=log_start_offset, compaction_limit=compaction_limit, lag_ms=lag_ms
+        )
 
     async def abort_open_transactions(self) -> None:
         """Append an abort marker for each open transaction of a topic that is being promoted."""

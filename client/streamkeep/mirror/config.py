@@ -143,9 +143,14 @@ class LinkConfig:
         return not is_local and _matches(group, self.groups) and not _matches(group, self.exclude_groups)
 
 
+def is_link_name(name: object) -> bool:
+    """Return whether `name` is a valid name for a link."""
+    return isinstance(name, str) and _NAME.fullmatch(name) is not None
+
+
 def check_link_name(name: object) -> None:
     """Raise LinkFileError unless `name` is a valid name for a link."""
-    if not isinstance(name, str) or not _NAME.fullmatch(name):
+    if not is_link_name(name):
         raise LinkFileError(
             f"a link's name must be 1 to 100 letters, digits, '-' or '_', and start with a letter or digit, "
             f"not {name!r:.120}"

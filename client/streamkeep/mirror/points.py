@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, epoch_at
+from streamkeep.mirror.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART
@@ -66,16 +67,26 @@ def partitions_of(point: RestorePoint) -> Iterable[tuple[TopicPartition, Partiti
             yield TopicPartition(topic.topic, number), partition
 
 
+def covers(point: RestorePoint, topics: Iterable[SourceTopic]) -> bool:
+    """Return whether the point includes every partition of these topics."""
+    partitions = {(each.topic, each.topic_id): len(each.partitions) for each in point.topics}
+    return all(partitions.get((each.name, each.topic_id), 0) >= each.partitions for each in topics)
+
+
 def is_complete(point: PartitionPoint, progress: Progress | None) -> bool:
     """Return whether a mirror partition has every record that its source had at a restore point."""
     if progress is None or progress.end_offset < point.end_offset:
         return False
     checkpoint = progress.checkpoint
+    if checkpoint.HasField("pending_cut") or (
+        not checkpoint.epochs and point.end_offset > checkpoint.intact_from
+    ):
+        return False
     epoch = epoch_at(checkpoint, point.end_offset - 1)
     has_diverged = UNKNOWN_EPOCH not in (epoch, point.last_epoch) and epoch != point.last_epoch
     was_deleted = checkpoint.intact_from > point.log_start_offset
     was_compacted = checkpoint.compacted_end > point.stable_offset
-    return not (checkpoint.HasField("pending_cut") or has_diverged or was_deleted or was_compacted)
+    return not (has_diverged or was_deleted or was_compacted)
 
 
 def stored_points(

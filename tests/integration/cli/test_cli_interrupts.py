@@ -131,6 +131,9 @@ ASKING = {
     "group list": "",
     "group members": "g",
     "group reset": "g t --to-earliest",
+    "mirror delete": "m --yes",
+    "mirror list": "",
+    "mirror status": "m",
     "queue create": "q --topic t",
     "queue dead": "q",
     "queue delete": "q --yes",
@@ -195,7 +198,11 @@ ASKING = {
     "broker undrain": "1",
 }
 """Every command that asks a cluster something, with what it needs."""
-NOT_ASKING = {"cluster init": "it asks the members that it names", "context show": "it reads a file"}
+NOT_ASKING = {
+    "cluster init": "it asks the members that it names",
+    "mirror run": "its file names the clusters",
+    "context show": "it reads a file",
+}
 
 
 @pytest.mark.parametrize("command", ASKING)

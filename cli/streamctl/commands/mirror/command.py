@@ -2,11 +2,161 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from typing import TYPE_CHECKING
+
 import click
 
+from streamctl.commands.mirror.links import link_options, load_link
+from streamctl.contexts.danger import confirm_change
+from streamctl.errors import CommandError, ExitCode
+from streamctl.invocation import (
+    Invocation,
+    Seconds,
+    cluster_options,
+    dry_run_option,
+    list_options,
+    pass_invocation,
+    usage_errors,
+    yes_option,
+)
+from streamctl.text import counted
 from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.output import emit, note
+from streamctl.watch import WatchedCommand, query_and_show, watch_option
+
+if TYPE_CHECKING:
+    from streamkeep.mirror.status import MirrorStatus
 
 
 @click.group(cls=NounGroup)
 def mirror() -> None:
     """Copy topics to another cluster, and move clients there."""
+
+
+@mirror.command()
+@link_options
+@click.option(
+    "--metrics-listen",
+    "metrics_address",
+    metavar="HOST:PORT",
+    help="Serve Prometheus metrics at this address.",
+)
+@pass_invocation
+def run(invocation: Invocation, /, *, file: Path, reverse: bool, metrics_address: str | None) -> None:
+    """Run a link until Ctrl-C. Several processes with the same file share its partitions.
+
+    \b
+    name = "east-to-west"
+    source = "east"        # a context, host:port, or kafka://host:port
+    destination = "west"
+    topics = ["orders", "shop.*"]
+
+    Run the link near its destination. After a switchover or a failback, run it with --reverse.
+    """
+    from streamctl.commands.mirror.running import run_until_interrupted
+
+    run_until_interrupted(invocation, load_link(invocation, file, reverse=reverse), metrics_address)
+
+
+@mirror.command("list", cls=WatchedCommand)
+@watch_option
+@list_options
+@pass_invocation
+def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
+    """List the links that copy into this cluster, with their lag."""
+    from streamctl.reports.mirrors import summary_fields, summary_table
+
+    def show(links: list[MirrorStatus]) -> None:
+        data = [summary_fields(each) for each in links]
+        emit(invocation, data, summary_table(links), names=[each.name for each in links])
+
+    query_and_show(invocation, watch_s, lambda cluster: cluster.admin.list_mirrors(), show)
+
+
+@mirror.command(cls=WatchedCommand)
+@click.argument("name")
+@click.option(
+    "--max-lag",
+    "max_lag_s",
+    type=Seconds(min=0),
+    metavar="SECONDS",
+    help="Exit with 10 unless the link runs without errors and every mirror lags at most this much.",
+)
+@watch_option
+@cluster_options
+@pass_invocation
+def status(invocation: Invocation, /, *, name: str, max_lag_s: float | None, watch_s: float | None) -> None:
+    """Show a link's topics, lag and errors. Connect to the link's destination.
+
+    LAG is the age of the latest restore point that has been copied completely, so a failover loses nothing
+    older. It keeps growing while the link is stopped. HOLES counts the times that the source deleted records
+    before they were copied, and CUTS the times that a mirror was truncated or copied again.
+    """
+    from streamctl.reports.mirrors import status_fields, status_tables
+
+    if max_lag_s is not None and watch_s is not None:
+        raise click.UsageError("--max-lag and --watch cannot be used together")
+    _check_name(name)
+
+    def show(link: MirrorStatus) -> None:
+        emit(invocation, status_fields(link), *status_tables(link))
+        if max_lag_s is not None:
+            _check_health(link, max_lag_s)
+
+    query_and_show(invocation, watch_s, lambda cluster: cluster.admin.describe_mirror(name), show)
+
+
+def _check_health(link: MirrorStatus, max_lag_s: float) -> None:
+    if link.state != "running":
+        raise CommandError(f"link {link.name} is {link.state}", ExitCode.UNHEALTHY)
+    if not link.topics:
+        raise CommandError(f"link {link.name} has no topics", ExitCode.UNHEALTHY)
+    for topic in (each for each in link.topics if each.state == "copying"):
+        if topic.lag_s is None:
+            raise CommandError(f"topic {topic.topic} has no complete restore point yet", ExitCode.UNHEALTHY)
+        if topic.lag_s > max_lag_s:
+            raise CommandError(f"topic {topic.topic} lags by {topic.lag_s:.1f} s", ExitCode.UNHEALTHY)
+
+
+@mirror.command()
+@click.argument("name")
+@click.option("--delete-topics", is_flag=True, help="Also delete the link's mirrors, with all their records.")
+@dry_run_option
+@yes_option
+@cluster_options
+@pass_invocation
+def delete(invocation: Invocation, /, *, name: str, delete_topics: bool, dry_run: bool, yes: bool) -> None:
+    """Delete what a stopped link has stored in its destination cluster.
+
+    Promoted topics, copied group offsets and copied ACLs remain, and the source is not changed.
+    """
+    from streamctl.connection import ask
+
+    def call(*, validate_only: bool) -> list[str]:
+        return ask(
+            invocation,
+            lambda cluster: cluster.admin.delete_mirror(
+                name, delete_topics=delete_topics, validate_only=validate_only
+            ),
+        )
+
+    _check_name(name)
+    topics = call(validate_only=True)
+    what = f"link {name}" + (f" and {counted(len(topics), 'mirror topic')}" if topics else "")
+    if not dry_run:
+        confirm_change(invocation, f"Delete {what}?", yes=yes)
+        topics = call(validate_only=False)
+    if invocation.is_data:
+        emit(invocation, {"name": name, "deleted_topics": topics})
+    else:
+        note(f"{'would delete' if dry_run else 'deleted'} {what}")
+
+
+def _check_name(name: str) -> None:
+    from streamkeep.mirror.config import check_link_name
+
+    if name.endswith(".toml"):
+        raise click.UsageError("this command takes the `name` from the link file, not the file itself")
+    with usage_errors():
+        check_link_name(name)

@@ -1,0 +1,70 @@
+"""One link process's view of its destination cluster: the topics there and the link's stored state."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from streamkeep.client import Client
+from streamkeep.compacted import Loader
+from streamkeep.mirror.appending import MirrorAppends
+from streamkeep.mirror.catalog import Catalog
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.state import LinkState, ensure_state_topic, state_name
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
+
+
+class Destination:
+    """The destination cluster as of the last `refresh`.
+
+    `state` is always read after `topics`, so it has the seed of every topic that has become a mirror.
+    """
+
+    def __init__(self, client: Client, config: LinkConfig) -> None:
+        self.client = client
+        self.link = config.name
+        self.appends = MirrorAppends(client)
+        self.state = LinkState()
+        self.cluster_id = ""
+        self.topics: dict[str, TopicInfo] = {}
+        """The topics that the link has copied, and all others whose names it selects."""
+        self.mirrors: dict[str, TopicInfo] = {}
+        """The selected topics to which the link may append."""
+        self.on_refresh: Callable[[], None] = lambda: None
+        self._config = config
+        self._catalog = Catalog(
+            client, lambda each: each.link == self.link or config.selects_topic(each.name)
+        )
+        self._loader = Loader(client, self.state.apply)
+        self._refreshing = asyncio.Lock()
+
+    async def read_topics(self) -> None:
+        """Read the cluster id and the topics for the checks at startup, without the stored state."""
+        self.cluster_id, self.topics = await self._catalog.read()
+
+    async def open(self) -> None:
+        """Create the link's state topic if necessary, and start reading it."""
+        await ensure_state_topic(self.client, self.link)
+        await self._loader.assign({TopicPartition(state_name(self.link), 0): None})
+
+    async def refresh(self) -> None:
+        """Read the topics and the stored state again, and then call `on_refresh`."""
+        async with self._refreshing:
+            cluster_id, topics = await self._catalog.read()
+            await self._loader.catch_up()
+            self.cluster_id, self.topics = cluster_id, topics
+            self.mirrors = {name: each for name, each in topics.items() if self._is_mirror(each)}
+        self.on_refresh()
+
+    async def aclose(self) -> None:
+        """End all streams. The client stays open."""
+        try:
+            await self.appends.aclose()
+        finally:
+            await self._loader.close()
+
+    def _is_mirror(self, topic: TopicInfo) -> bool:
+        is_ours = topic.mirror.link == self.link and topic.mirror.state == TOPIC_MIRROR
+        return is_ours and self._config.selects_topic(topic.name)

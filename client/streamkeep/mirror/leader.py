@@ -1,0 +1,285 @@
+"""The work of the one process that leads a mirror link.
+
+The leader takes restore points and stores those that are complete. It also makes the destination's topics,
+group offsets and ACLs follow the source, and reports the link's status. A failure in one of these jobs is put
+into the status, and the job is tried again in its next round.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+
+from google.protobuf.message import Message
+
+from streamkeep.admin.admin import Admin
+from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_settings, create_mirror
+from streamkeep.mirror import planning
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.destination import Destination
+from streamkeep.mirror.group_offsets import commit_groups
+from streamkeep.mirror.planning import State, TopicPlan
+from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
+from streamkeep.mirror.source import Source, SourceTopic
+from streamkeep.mirror.state import ACLS, POINT, STATUS, read_checkpoints, write_state
+from streamkeep.mirror.status import topic_status
+from streamkeep.offsets import list_offsets
+from streamkeep.producer.producer import Producer
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import ClusterMismatchError, StreamkeepError
+from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
+from streamkeep_common.tasks import AutoResetEvent, run_together
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls, StoredStatus
+from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
+
+ROUND_S = 1.0
+"""How often a point is taken, and how often topics, groups, ACLs and the status are brought up to date."""
+
+FIRST_CHECK_S = 0.05
+"""How soon a new point that is not complete is checked again. The delay doubles up to half a round."""
+
+CALL_TIMEOUT_S = 2.0
+ACLS_AT_A_TIME = 1_000
+MAX_LISTED = 100
+"""The most errors and active groups that the status names."""
+
+_logger = get_logger(__name__)
+
+
+class Leader:
+    """Leads a link for as long as `writer`, which has fenced the previous leader, is able to write."""
+
+    def __init__(
+        self, config: LinkConfig, source: Source, destination: Destination, writer: Producer[bytes, bytes]
+    ) -> None:
+        self._config = config
+        self._source = source
+        self._destination = destination
+        self._client = destination.client
+        self._clock = destination.client.clock
+        self._writer = writer
+        self._writing = asyncio.Lock()
+        self._plans: dict[str, TopicPlan] | None = None
+        self._pending = PendingPoints()
+        self._source_points: dict[str, TopicPoint] = {}
+        self._ends_when_promoted: dict[bytes, int] = {}
+        self._growing: set[bytes] = set()
+        self._errors: dict[str, str] = {}
+        self._active_groups: list[str] = []
+        self._has_point = AutoResetEvent()
+        self._has_stored = AutoResetEvent()
+
+    async def run(self) -> None:
+        """Lead until cancelled. Raises if the state cannot be written, or the source is another cluster."""
+        await self._destination.refresh()
+        jobs = [self._follow_source(), self._store_points(), self._follow_groups(), self._watch_old_source()]
+        await run_together(*jobs, *([self._follow_acls()] if self._config.acls else ()))
+
+    @asynccontextmanager
+    async def _job(self, what: str) -> AsyncIterator[None]:
+        """Put an error in the block into the status as "cannot `what`", until the block next succeeds."""
+        try:
+            yield
+        except ClusterMismatchError:
+            raise
+        except StreamkeepError as error:
+            if what not in self._errors:
+                _logger.warning("cannot %s: %s", what, error.message or error)
+            self._errors[what] = error.message or str(error)
+        else:
+            self._errors.pop(what, None)
+
+    async def _write(self, records: Mapping[str, Message]) -> None:
+        async with self._writing:
+            await write_state(self._writer, self._config.name, records)
+
+    def _copying(self) -> list[tuple[SourceTopic, TopicInfo]]:
+        """Return the source topic and the current mirror of each topic that is being copied."""
+        mirrors = self._destination.mirrors
+        return [
+            (plan.source, mirrors[name])
+            for name, plan in (self._plans or {}).items()
+            if plan.state is State.COPYING and plan.source is not None and name in mirrors
+        ]
+
+    # --- points and topics ---
+
+    async def _follow_source(self) -> None:
+        while True:
+            began_s, asked_ms, point = self._clock.monotonic(), self._clock.now_ms(), None
+            topics = [source for source, _ in self._copying()]
+            async with self._job("take a restore point"):
+                point = await self._source.take_point(topics) if topics else None
+            async with self._job("describe the source"):
+                await self._follow_topics()
+                # A transaction may have written to a topic that was created just before the point.
+                if point is not None and covers(point, [source for source, _ in self._copying()]):
+                    self._source_points = {each.topic: each for each in point.topics}
+                    self._pending.add(PendingPoint(point, asked_ms))
+                    self._has_point.set()
+            has_grown = len(self._copying()) > len(topics)
+            await self._clock.sleep(0 if has_grown else max(0, began_s + ROUND_S - self._clock.monotonic()))
+
+    async def _follow_topics(self) -> None:
+        config, destination = self._config, self._destination
+        source = await self._source.describe()
+        planning.check_clusters(
+            config, source.cluster_id, destination.cluster_id, destination.topics.values()
+        )
+        plans, has_changed = planning.plan_topics(config, source, destination.topics), False
+        for what in [each for each in self._errors if each.startswith("update topic ")]:
+            if what.removeprefix("update topic ") not in plans:
+                del self._errors[what]
+        for name, plan in plans.items():
+            async with self._job(f"update topic {name}"):
+                has_changed |= await self._update(plan, source.cluster_id)
+        if has_changed:
+            await destination.refresh()
+            plans = planning.plan_topics(config, source, destination.topics)
+        for name, plan in plans.items():
+            before = (self._plans or {}).get(name)
+            if before is None or before.state is not plan.state:
+                log = _logger.warning if plan.detail else _logger.info
+                log("topic %s: %s", name, f"{plan.state}: {plan.detail}" if plan.detail else plan.state)
+        self._plans = plans
+
+    async def _update(self, plan: TopicPlan, cluster_id: str) -> bool:
+        """Create a mirror, or give it the partitions and settings of its source. Returns whether it did."""
+        source, mirror = plan.source, plan.mirror
+        if source is not None and plan.state is State.CREATING:
+            await create_mirror(self._client, planning.new_mirror(self._config.name, cluster_id, source))
+            if source.unmapped_settings:
+                unmapped = ", ".join(source.unmapped_settings)
+                _logger.warning("these settings of topic %s are not copied: %s", source.name, unmapped)
+            return True
+        if source is None or mirror is None or plan.state is not State.COPYING:
+            return False
+        has_grown = source.partitions > len(mirror.partitions)
+        if has_grown:
+            await add_mirror_partitions(self._client, mirror.name, mirror.mirror.version, source.partitions)
+        changed, unset = planning.setting_changes(source, mirror)
+        if changed or unset:
+            await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed, unset)
+        return has_grown or bool(changed or unset)
+
+    async def _store_points(self) -> None:
+        check_s, status_due_s = ROUND_S, float("-inf")
+        while True:
+            if await self._has_point.wait(check_s if self._pending else ROUND_S):
+                check_s = FIRST_CHECK_S
+            else:
+                check_s = min(2 * check_s, ROUND_S / 2)
+            mirrors = {mirror.name: mirror for _, mirror in self._copying()}
+            progress: dict[TopicPartition, Progress] = {}
+            async with self._job("read the mirrors' progress"):
+                progress = await self._read_progress(mirrors)
+            records: dict[str, Message] = {}
+            if (complete := self._pending.pop_complete(progress)) is not None:
+                parts = stored_points(complete, mirrors, self._config.selects_group)
+                records = {POINT + topic: each for topic, each in parts.items()}
+            if records or self._clock.monotonic() >= status_due_s:
+                await self._write({**records, STATUS: self._status(progress)})
+                status_due_s = self._clock.monotonic() + 1.5 * ROUND_S
+                self._has_stored.set()
+
+    async def _read_progress(self, mirrors: Mapping[str, TopicInfo]) -> dict[TopicPartition, Progress]:
+        """Return each partition's end and checkpoint, unless its end is unknown or may predate a cut."""
+        if not mirrors:
+            return {}
+        client, link, state = self._client, self._config.name, self._destination.state
+        before = await read_checkpoints(client, link, state, mirrors.values())
+        ends = await list_offsets(client, dict.fromkeys(before, "latest"), timeout_s=CALL_TIMEOUT_S)
+        after = await read_checkpoints(client, link, state, mirrors.values())
+        return {
+            each: Progress(end.offset, after[each])
+            for each, end in ends.items()
+            if not isinstance(end, StreamkeepError)
+            and not before[each].HasField("pending_cut")
+            and before[each].cuts == after[each].cuts
+        }
+
+    def _status(self, progress: Mapping[TopicPartition, Progress]) -> StoredStatus:
+        status = StoredStatus(
+            time_ms=self._clock.now_ms(),
+            source=str(self._config.source),
+            errors=[f"cannot {what}: {why}" for what, why in self._errors.items()][:MAX_LISTED],
+            active_groups=self._active_groups[:MAX_LISTED],
+        )
+        if self._plans is None:  # The source has not answered this leader yet.
+            status.topics.extend(self._destination.state.status.topics)
+        for name, plan in (self._plans or {}).items():
+            is_growing = plan.source is not None and plan.source.topic_id in self._growing
+            status.topics.append(
+                topic_status(name, plan, self._source_points.get(name), progress, is_growing=is_growing)
+            )
+        return status
+
+    async def _watch_old_source(self) -> None:
+        """Notice producers that still write to the source of a topic that has been promoted."""
+        while True:
+            await self._clock.sleep(2 * ROUND_S)
+            topics = [plan.source for plan in (self._plans or {}).values() if _may_grow(plan) and plan.source]
+            ends = {}
+            async with self._job("check the sources of promoted topics"):
+                for topic in (await self._source.take_point(topics)).topics if topics else ():
+                    ends[topic.topic_id] = sum(each.end_offset for each in topic.partitions)
+            first = self._ends_when_promoted
+            for topic_id in first.keys() - {each.topic_id for each in topics}:
+                del first[topic_id]
+                self._growing.discard(topic_id)
+            for source in (each for each in topics if each.topic_id in ends.keys() - self._growing):
+                if ends[source.topic_id] > first.setdefault(source.topic_id, ends[source.topic_id]):
+                    _logger.warning("topic %s was promoted, but its source is still written to", source.name)
+                    self._growing.add(source.topic_id)
+
+    # --- groups and ACLs ---
+
+    async def _follow_groups(self) -> None:
+        destination = self._destination
+        while True:
+            await self._has_stored.wait()
+            async with self._job("copy group offsets"):
+                await destination.refresh()
+                mirrors = destination.mirrors
+                points = [each.point for each in map(destination.state.point_of, mirrors.values()) if each]
+                copied = await commit_groups(self._client, points, mirrors, timeout_s=CALL_TIMEOUT_S)
+                self._active_groups = copied.active
+                for group, error in copied.failed.items():
+                    raise type(error)(f"group {group}: {error.message}")
+
+    async def _follow_acls(self) -> None:
+        added = set(map(acl_from_record, self._destination.state.acls.acls))
+        admin = Admin(self._client)
+        while True:
+            await self._clock.sleep(ROUND_S)
+            to_add: list[Acl] = []
+            to_remove: list[Acl] = []
+            async with self._job("read ACLs"):
+                if self._copying():
+                    theirs, ours = await self._source.list_acls(), await admin.list_acls()
+                    to_add, to_remove = planning.acl_changes(self._config, theirs, ours, added)
+            to_add, to_remove = to_add[:ACLS_AT_A_TIME], to_remove[:ACLS_AT_A_TIME]
+            added = await self._store_acls(added, added.union(to_add))
+            async with self._job("copy ACLs"):
+                if to_add:
+                    await admin.add_acls(to_add)
+                if to_remove:
+                    await admin.remove_acls(to_remove)
+            if "copy ACLs" not in self._errors:
+                added = await self._store_acls(added, added.difference(to_remove))
+
+    async def _store_acls(self, stored: set[Acl], added: set[Acl]) -> set[Acl]:
+        if added != stored:
+            await self._write({ACLS: CopiedAcls(acls=map(acl_to_record, sorted(added)))})
+        return added
+
+
+def _may_grow(plan: TopicPlan) -> bool:
+    """Return whether the topic has been promoted while its source still accepts writes."""
+    source, mirror = plan.source, plan.mirror
+    if plan.state is not State.PROMOTED or source is None or mirror is None:
+        return False
+    return source.is_writable and source.topic_id == mirror.mirror.peer_topic_id

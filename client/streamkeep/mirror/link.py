@@ -1,0 +1,230 @@
+"""Runs one process of a mirror link.
+
+The link's processes form a consumer group in the destination cluster. It subscribes to the mirror topics and
+to the link's state topic. A process copies the mirror partitions that it is assigned, and the process that is
+assigned the state topic leads the link.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from functools import partial
+
+from streamkeep.client import Client
+from streamkeep.groups.offsets import CommittedOffset
+from streamkeep.groups.outbox import CommitErrors
+from streamkeep.groups.session import MemberSession
+from streamkeep.mirror.cluster_source import ClusterSource
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.copier import Copier
+from streamkeep.mirror.destination import Destination
+from streamkeep.mirror.leader import Leader
+from streamkeep.mirror.planning import check_clusters
+from streamkeep.mirror.source import Source
+from streamkeep.mirror.state import state_name, state_writer
+from streamkeep.mirror.status import MirrorStatus, link_status
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import AuthorizationFailedError, ClusterMismatchError, StreamkeepError
+from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_together, run_watched
+from streamkeep_proto.v1.groups_pb2 import JoinGroup, Subscription
+
+REQUEST_TIMEOUT_MS = 5_000
+"""The timeout for the clients of a link. A link retries forever, so a short timeout only reports sooner."""
+
+REFRESH_S = 0.5
+SESSION_TIMEOUT_MS = 10_000
+
+_logger = get_logger(__name__)
+
+
+async def run_link(config: LinkConfig) -> None:
+    """Connect to the clusters of a link, and run one process of the link until cancelled; see `Link.run`."""
+    async with (
+        open_source(config) as source,
+        config.destination.client(request_timeout_ms=REQUEST_TIMEOUT_MS) as destination,
+    ):
+        await Link(config, source, destination).run()
+
+
+@asynccontextmanager
+async def open_source(config: LinkConfig, client: Client | None = None) -> AsyncIterator[Source]:
+    """Open the source of a link. A Streamkeep source uses `client` if it is given, and leaves it open."""
+    async with AsyncExitStack() as stack:
+        source: Source
+        if config.source.is_kafka:
+            from streamkeep.mirror.kafka import open_kafka
+
+            source = open_kafka(config)
+        else:
+            if client is None:
+                client = config.source.client(request_timeout_ms=REQUEST_TIMEOUT_MS)
+                await stack.enter_async_context(client)
+            source = ClusterSource(client, config)
+        stack.push_async_callback(source.aclose)
+        yield source
+
+
+class Link:
+    """One process of a mirror link. It can be run once, and closes neither `source` nor `destination`."""
+
+    def __init__(self, config: LinkConfig, source: Source, destination: Client) -> None:
+        self.copied_bytes: Counter[str] = Counter()
+        """The bytes of frames that this process has stored, by topic."""
+        self._config = config
+        self._source = source
+        self._clock = destination.clock
+        self._destination = Destination(destination, config)
+        self._destination.on_refresh = self._on_refresh
+        self._state_partition = TopicPartition(state_name(config.name), 0)
+        self._topics = [self._state_partition.topic]
+        request = JoinGroup(
+            group=state_name(config.name),
+            subscription=Subscription(topics=self._topics),
+            session_timeout_ms=SESSION_TIMEOUT_MS,
+            client_id="mirror",
+        )
+        self._session = MemberSession(destination, request, self)
+        self._tasks: dict[TopicPartition, asyncio.Task[None]] = {}
+        self._copiers: dict[TopicPartition, Copier] = {}
+        self._ending: list[asyncio.Task[None]] = []
+        self._failure: Exception | None = None
+        self._woken = AutoResetEvent()
+
+    def status(self) -> MirrorStatus:
+        """Return the link's status as this process last read it. It counts only this process."""
+        name, destination = self._config.name, self._destination
+        topics = {topic: each for topic, each in destination.topics.items() if each.mirror.link == name}
+        return link_status(name, destination.state, topics, processes=1, now_ms=self._clock.now_ms())
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this process leads the link."""
+        return self._state_partition in self._tasks
+
+    async def run(self) -> None:
+        """Copy until cancelled, and wait out any outage of either cluster.
+
+        Raises ClusterMismatchError if the source is not the cluster that the link copied before, and other
+        errors that retrying cannot fix, such as rejected credentials at startup.
+        """
+        async with aclosing(self._destination) as destination:
+            await self._until_reached("the destination", destination.read_topics)
+            await self._until_reached("the source", self._check_source)
+            await self._until_reached("the destination", destination.open)
+            self._session.start()
+            _logger.info("link %s is copying from %s", self._config.name, self._config.source)
+            try:
+                await run_together(self._supervise(), self._keep_refreshing())
+            finally:
+                await cancel_and_wait(*self._tasks.values(), *self._ending)
+                self._tasks.clear()
+                await self._session.stop()
+
+    async def _check_source(self) -> None:
+        source, destination = await self._source.describe(), self._destination
+        check_clusters(self._config, source.cluster_id, destination.cluster_id, destination.topics.values())
+
+    async def _until_reached(self, cluster: str, call: Callable[[], Awaitable[None]]) -> None:
+        """Repeat a call until it succeeds or fails with an error that is not retriable."""
+        has_warned = False
+        while True:
+            try:
+                return await call()
+            except StreamkeepError as error:
+                if not error.retriable:
+                    raise
+                if not has_warned:
+                    _logger.warning("cannot reach %s, will keep retrying: %s", cluster, error.message)
+                has_warned = True
+            await self._clock.sleep(REFRESH_S)
+
+    async def _keep_refreshing(self) -> None:
+        while True:
+            await self._until_reached("the destination", self._destination.refresh)
+            await self._clock.sleep(REFRESH_S)
+
+    def _on_refresh(self) -> None:
+        topics = [self._state_partition.topic, *self._destination.mirrors]
+        if topics != self._topics:
+            self._topics = topics
+            self._session.subscribe(Subscription(topics=topics))
+        for copier in self._copiers.values():
+            copier.woken.set()
+
+    async def _supervise(self) -> None:
+        """Raise the first error that ends the link, and wait for the tasks that have been cancelled."""
+        while self._failure is None:
+            await self._woken.wait()
+            self._ending = [each for each in self._ending if not each.done()]
+        raise self._failure
+
+    async def _lead(self) -> None:
+        client, link = self._destination.client, self._config.name
+        while True:
+            try:
+                async with state_writer(client, link) as writer:
+                    await Leader(self._config, self._source, self._destination, writer).run()
+            except (ClusterMismatchError, AuthorizationFailedError):
+                raise
+            except StreamkeepError as error:
+                _logger.info("restarting as the leader of link %s: %s", link, error.message)
+            await self._clock.sleep(REFRESH_S)
+
+    async def _commit(self, topic_partition: TopicPartition, offset: CommittedOffset) -> None:
+        outcome: asyncio.Future[CommitErrors | StreamkeepError] = asyncio.get_running_loop().create_future()
+
+        def on_committed(errors: CommitErrors | StreamkeepError) -> None:
+            if not outcome.done():
+                outcome.set_result(errors)
+
+        self._session.commit({topic_partition: offset}, on_committed)
+        errors = await outcome
+        if isinstance(errors, StreamkeepError):
+            raise errors
+        for error in errors.values():
+            raise error
+
+    def _start(self, topic_partition: TopicPartition) -> None:
+        if topic_partition == self._state_partition:
+            work = self._lead()
+        else:
+            commit = partial(self._commit, topic_partition)
+            copier = Copier(topic_partition, self._source, self._destination, commit, self.copied_bytes)
+            self._copiers[topic_partition] = copier
+            work = copier.run()
+        self._tasks[topic_partition] = run_watched(work, self.on_failure)
+
+    def _stop(self, partitions: list[TopicPartition]) -> None:
+        for each in partitions:
+            self._copiers.pop(each, None)
+            if (task := self._tasks.pop(each, None)) is not None:
+                task.cancel()
+                self._ending.append(task)
+        self._woken.set()
+
+    # --- the group session's Program ---
+
+    def processing_s(self) -> float:
+        return 0.0
+
+    def on_assignment(self, leaving: list[TopicPartition], stays: list[TopicPartition]) -> None:
+        assert not stays, "revoked partitions are released at once"
+        self._stop(leaving)
+        self._session.release(leaving)
+        for each in self._session.membership.gain():
+            self._start(each)
+
+    def on_session(self) -> None:
+        """Nothing depends on the session's expiry, because commits and appends are fenced."""
+
+    def on_lost(self, partitions: list[TopicPartition], error: StreamkeepError) -> None:
+        _logger.debug("lost %d partitions: %s", len(partitions), error)
+        self._stop(partitions)
+
+    def on_failure(self, error: Exception) -> None:
+        self._failure = self._failure or error
+        self._woken.set()

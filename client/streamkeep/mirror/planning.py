@@ -1,0 +1,156 @@
+"""Decides what a mirror link does with each topic and ACL, by comparing its two clusters. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from enum import StrEnum
+from typing import NamedTuple
+
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.source import SourceCluster, SourceTopic
+from streamkeep_common.authorization.terms import GROUP, TOPIC, WILDCARD
+from streamkeep_common.errors import ClusterMismatchError
+from streamkeep_common.image.access import Acl
+from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING
+
+
+class State(StrEnum):
+    """The states of a topic in a link's status; docs/reference/link-file.md explains them."""
+
+    COPYING = "copying"
+    STOPPED = "stopped"
+    CREATING = "creating"
+    MISSING = "missing"
+    CONFLICT = "conflict"
+    SOURCE_GONE = "source-gone"
+    UNSELECTED = "unselected"
+    PROMOTING = "promoting"
+    PROMOTED = "promoted"
+    SOURCE_GROWING = "source-growing"
+
+
+class TopicPlan(NamedTuple):
+    """The state of one topic name, with the topics of that name in the source and the destination."""
+
+    state: State
+    detail: str
+    source: SourceTopic | None
+    mirror: TopicInfo | None
+
+
+def check_clusters(
+    config: LinkConfig, source_id: str, destination_id: str, topics: Iterable[TopicInfo]
+) -> None:
+    """Raise ClusterMismatchError if the source is the destination, or is not the cluster from which the
+    link's existing mirrors were copied."""
+    if source_id == destination_id:
+        raise ClusterMismatchError(
+            f"the source and the destination of link {config.name} are the same cluster, {source_id}",
+            advice="Check the addresses in the link file.",
+        )
+    for topic in topics:
+        mirror = topic.mirror
+        is_ours = mirror.link == config.name and mirror.state in MIRROR_STATES
+        if is_ours and mirror.peer_cluster_id not in ("", source_id):
+            raise ClusterMismatchError(
+                f"link {config.name} copied topic {topic.name} from cluster {mirror.peer_cluster_id}, but "
+                f"{config.source} is now cluster {source_id}",
+                advice="Check the source's address, or promote or delete the link's mirrors.",
+            )
+
+
+def plan_topics(
+    config: LinkConfig, source: SourceCluster, destination: Mapping[str, TopicInfo]
+) -> dict[str, TopicPlan]:
+    """Return the plan of each topic that the link selects or has copied, sorted by name."""
+    names = {name for name, each in source.topics.items() if each.mirror_of != config.name}
+    names |= {name for name, each in destination.items() if each.mirror.link == config.name}
+    names |= {each for each in config.topics if WILDCARD not in each and config.selects_topic(each)}
+    plans = {}
+    for name in sorted(names):
+        theirs, ours = source.topics.get(name), destination.get(name)
+        if ours is not None and ours.mirror.link == config.name:
+            state, detail = _state_of_mirror(config, theirs, ours)
+        else:
+            state, detail = _state_without_mirror(config, theirs, ours)
+        plans[name] = TopicPlan(state, detail, theirs, ours)
+    return plans
+
+
+def _state_of_mirror(config: LinkConfig, source: SourceTopic | None, topic: TopicInfo) -> tuple[State, str]:
+    if topic.mirror.state == TOPIC_PROMOTING:
+        return State.PROMOTING, "a switchover or a failover is making the mirror writable"
+    if topic.mirror.state != TOPIC_MIRROR:
+        return State.PROMOTED, ""
+    if not config.selects_topic(topic.name):
+        return State.UNSELECTED, "the link file no longer selects this topic"
+    if source is None:
+        return State.SOURCE_GONE, "the source topic was deleted, or ACLs hide it from the link"
+    if source.topic_id != topic.mirror.peer_topic_id:
+        return State.SOURCE_GONE, "the source topic was deleted and created again"
+    return State.COPYING, ""
+
+
+def _state_without_mirror(
+    config: LinkConfig, source: SourceTopic | None, topic: TopicInfo | None
+) -> tuple[State, str]:
+    if source is None:
+        return State.MISSING, "the source has no such topic, or ACLs hide it from the link"
+    if source.mirror_of == config.name:
+        return State.CONFLICT, "the source topic is a mirror of this link, which now runs in reverse"
+    if topic is None:
+        return State.CREATING, ""
+    if source.origin_id == (topic.mirror.origin_id or topic.topic_id):
+        return State.CONFLICT, "the destination has the original topic; a failback makes it a mirror"
+    return State.CONFLICT, "the destination has an unrelated topic of this name"
+
+
+def new_mirror(link: str, cluster_id: str, source: SourceTopic) -> NewTopic:
+    """Return the mirror to create for a source topic. It gets the destination's default replica count."""
+    mirror = MirrorChange(
+        state=TOPIC_MIRROR,
+        link=link,
+        peer_cluster_id=cluster_id,
+        peer_topic_id=source.topic_id,
+        origin_id=source.origin_id,
+    )
+    settings = _copied(source.settings)
+    return NewTopic(name=source.name, partitions=source.partitions, settings=settings, mirror=mirror)
+
+
+def setting_changes(source: SourceTopic, mirror: TopicInfo) -> tuple[dict[str, str], list[str]]:
+    """Return the settings to set and to unset so that the mirror has those of its source."""
+    wanted = _copied(source.settings)
+    current = _copied({each.name: each.value for each in mirror.settings if not each.is_default})
+    changed = {name: value for name, value in wanted.items() if current.get(name) != value}
+    return changed, sorted(current.keys() - wanted.keys())
+
+
+def _copied(settings: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in settings.items() if name not in LOCAL_SETTINGS}
+
+
+def acl_changes(
+    config: LinkConfig, source: Iterable[Acl], destination: Collection[Acl], added: Collection[Acl]
+) -> tuple[list[Acl], list[Acl]]:
+    """Return the ACLs to add to the destination and to remove from it. `added` are the ACLs that the link has
+    added before, and no others are ever removed."""
+    wanted = {each for each in source if _concerns_link(config, each)}
+    return sorted(wanted.difference(destination)), sorted(set(added) - wanted)
+
+
+def _concerns_link(config: LinkConfig, acl: Acl) -> bool:
+    """Return whether the rule can apply to a topic or group that the link selects."""
+    if acl.resource_type not in (TOPIC, GROUP):
+        return False
+    is_topic = acl.resource_type == TOPIC
+    if not acl.prefix and acl.name != WILDCARD:
+        return config.selects_topic(acl.name) if is_topic else config.selects_group(acl.name)
+    prefix = acl.name if acl.prefix else ""
+    for pattern in config.topics if is_topic else config.groups:
+        head, wildcard, _ = pattern.partition(WILDCARD)
+        if head.startswith(prefix) or (wildcard and prefix.startswith(head)):
+            return True
+    return False

@@ -1,0 +1,168 @@
+"""The status of a mirror link: what its leader stores, and how operators see it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from itertools import islice
+
+from streamkeep.mirror.planning import State, TopicPlan
+from streamkeep.mirror.points import Progress
+from streamkeep.mirror.state import LinkState
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
+from streamkeep_proto.v1.mirror_state_pb2 import StoredTopicStatus
+from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
+
+MAX_STOPPED = 20
+"""The most stopped partitions of one topic whose errors are stored."""
+
+_HEALTHY = (State.COPYING, State.PROMOTED)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MirrorTopicStatus:
+    """One topic of a mirror link. docs/reference/link-file.md explains the states."""
+
+    topic: str
+    state: str
+    detail: str = ""
+    partitions: int = 0
+    lag_s: float | None = None
+    """The age of the topic's stored restore point. None if it has none, or is not a mirror."""
+    lag_records: int | None = None
+    """The number of offsets by which the mirror was behind when the link last reported; None if unknown."""
+    holes: int = 0
+    """How often the source deleted records before they were copied."""
+    lost_offsets: int = 0
+    """The number of offsets in those holes."""
+    cuts: int = 0
+    """How often the link has truncated a partition or copied it again."""
+    stopped: Mapping[int, str] = field(default_factory=dict)
+    """The errors of partitions that are not being copied, by partition number."""
+    unmapped_settings: tuple[str, ...] = ()
+    """The settings of a Kafka topic that have no counterpart in Streamkeep, as NAME=VALUE."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MirrorStatus:
+    """A mirror link as its destination cluster knows it, whether or not the link is running."""
+
+    name: str
+    source: str
+    processes: int
+    """The number of running processes."""
+    reported_s: float | None
+    """How long ago the link last stored its status. None if it never has."""
+    topics: tuple[MirrorTopicStatus, ...]
+    errors: tuple[str, ...]
+    """What keeps the link from taking restore points, or from following topics, groups or ACLs."""
+    active_groups: tuple[str, ...]
+    """Groups whose offsets are not copied because they have members in the destination cluster."""
+
+    @property
+    def lag_s(self) -> float | None:
+        """The greatest lag of the link's mirrors, which bounds what a failover loses of them. None if no
+        mirror has a restore point."""
+        return max((each.lag_s for each in self.topics if each.lag_s is not None), default=None)
+
+    @property
+    def state(self) -> str:
+        """One of "running", "degraded" (running, but with errors), "stopped" and "promoted"."""
+        states = {each.state for each in self.topics}
+        if states == {State.PROMOTED}:
+            return "promoted"
+        if not self.processes:
+            return "stopped"
+        return "degraded" if self.errors or states.difference(_HEALTHY) else "running"
+
+
+def topic_status(
+    name: str,
+    plan: TopicPlan,
+    source_point: TopicPoint | None,
+    progress: Mapping[TopicPartition, Progress],
+    *,
+    is_growing: bool,
+) -> StoredTopicStatus:
+    """Return the status to store for a topic, given the source's latest point and the mirrors' progress."""
+    status = StoredTopicStatus(topic=name, state=plan.state, detail=plan.detail)
+    status.unmapped_settings.extend(plan.source.unmapped_settings if plan.source is not None else ())
+    if plan.state is State.PROMOTED and is_growing:
+        status.state, status.detail = State.SOURCE_GROWING, "producers still write to the old source"
+    if plan.state is not State.COPYING or plan.mirror is None:
+        return status
+    found = (progress.get(TopicPartition(name, number)) for number in range(len(plan.mirror.partitions)))
+    known = {number: each for number, each in enumerate(found) if each is not None}
+    for each in known.values():
+        status.cuts += each.checkpoint.cuts
+        status.holes += each.checkpoint.holes
+        status.lost_offsets += each.checkpoint.lost_offsets
+    errors = {number: each.checkpoint.error for number, each in known.items() if each.checkpoint.error}
+    if errors:
+        status.state, status.detail = State.STOPPED, f"{len(errors)} of its partitions cannot be copied"
+        status.stopped.update(dict(islice(errors.items(), MAX_STOPPED)))
+    if source_point is not None and known.keys() >= set(range(len(source_point.partitions))):
+        status.lag_records = sum(
+            max(0, point.end_offset - max(point.log_start_offset, known[number].end_offset))
+            for number, point in enumerate(source_point.partitions)
+        )
+    return status
+
+
+def link_status(
+    name: str, state: LinkState, topics: Mapping[str, TopicInfo], *, processes: int, now_ms: int
+) -> MirrorStatus:
+    """Combine a link's stored status with the current state of its `topics` in the destination cluster."""
+    stored = {each.topic: each for each in state.status.topics}
+    without_mirror = (State.CREATING, State.MISSING, State.CONFLICT)
+    names = topics.keys() | {topic for topic, each in stored.items() if each.state in without_mirror}
+    return MirrorStatus(
+        name=name,
+        source=state.status.source,
+        processes=processes,
+        reported_s=_age_s(state.status.time_ms, now_ms) if state.status.time_ms else None,
+        topics=tuple(
+            _topic(each, stored.get(each), topics.get(each), state, now_ms) for each in sorted(names)
+        ),
+        errors=tuple(state.status.errors),
+        active_groups=tuple(state.status.active_groups),
+    )
+
+
+def _topic(
+    name: str, stored: StoredTopicStatus | None, topic: TopicInfo | None, state: LinkState, now_ms: int
+) -> MirrorTopicStatus:
+    stored = _current(stored or StoredTopicStatus(), topic)
+    point = state.point_of(topic) if topic is not None and topic.mirror.state in MIRROR_STATES else None
+    return MirrorTopicStatus(
+        topic=name,
+        state=stored.state,
+        detail=stored.detail,
+        partitions=len(topic.partitions) if topic is not None else 0,
+        lag_s=None if point is None else _age_s(point.asked_ms, now_ms),
+        lag_records=stored.lag_records if stored.HasField("lag_records") else None,
+        holes=stored.holes,
+        lost_offsets=stored.lost_offsets,
+        cuts=stored.cuts,
+        stopped=dict(sorted(stored.stopped.items())),
+        unmapped_settings=tuple(stored.unmapped_settings),
+    )
+
+
+def _current(stored: StoredTopicStatus, topic: TopicInfo | None) -> StoredTopicStatus:
+    """Return the stored status, unless the topic has changed its mirror state since the link reported."""
+    if topic is None:
+        return stored
+    possible: tuple[State, ...] = (State.COPYING, State.STOPPED, State.SOURCE_GONE, State.UNSELECTED)
+    if topic.mirror.state == TOPIC_PROMOTING:
+        possible = (State.PROMOTING,)
+    elif topic.mirror.state not in MIRROR_STATES:
+        possible = (State.PROMOTED, State.SOURCE_GROWING)
+    return stored if stored.state in possible else StoredTopicStatus(state=possible[0])
+
+
+def _age_s(time_ms: int, now_ms: int) -> float:
+    return max(0, now_ms - time_ms) / 1_000
