@@ -122,7 +122,7 @@ def initializing(client):
         API_VERSIONS, client_software_name="a", client_software_version="1"
     ).finalized_features
     yield "feature", [each.max_version_level for each in features if each.name == "transaction.version"]
-    yield "unknown id", producer.described()[0], producer.add(0), producer.end(commit=True)
+    yield "unknown id", producer.add(0), producer.end(commit=True), producer.described()[0]
     yield "timeouts", producer.init(0), producer.init(10**9)
     yield "half an identity", producer.init(producer_id=5)
     yield "first", producer.init(), producer.state()
@@ -163,8 +163,8 @@ def transactions_v1(client):
     yield "commit retried", producer.end(commit=True), "then aborted", producer.end(commit=False)
     yield "late batch", producer.produce(2)
     producer.add(0)
-    yield "batch of the last transaction", producer.produce(1)
     yield "sequence continues", producer.produce(2), producer.add_offsets(), producer.commit_offset(9)
+    yield "batch of the last transaction", producer.produce(1)
     yield "aborted", producer.end(commit=False), producer.ends(), producer.stable_offsets()
     yield "abort retried", producer.end(commit=False), "then committed", producer.end(commit=True)
     (partition,) = (

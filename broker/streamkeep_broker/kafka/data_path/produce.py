@@ -37,6 +37,7 @@ from streamkeep_common.authorization.terms import TOPIC, TRANSACTIONAL_ID, WRITE
 from streamkeep_common.errors import (
     BatchTooLargeError,
     InvalidBatchError,
+    InvalidTransactionStateError,
     OutOfOrderSequenceError,
     StreamkeepError,
 )
@@ -46,6 +47,7 @@ from streamkeep_proto.v1 import errors_pb2
 MAX_RETRIES_AWAITED: Final = 10_000
 
 _STORAGE_ERROR_SINCE: Final = 4
+_ABORTABLE_SINCE: Final = 11
 _TRANSACTIONS_V2_SINCE: Final = 12
 _OVERRIDES: Final[Overrides] = {
     errors_pb2.AUTHORIZATION_FAILED: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,  # somebody else's producer id
@@ -114,10 +116,8 @@ class _PendingBatch(PendingAppend):
             if self.has_append_time:
                 response.log_append_time_ms = self.append_time_ms
         else:
-            response.error_code, response.error_message = (
-                error_code(self.error, _OVERRIDES),
-                self.error.message,
-            )
+            response.error_code = self._owner.error_code(self.error)
+            response.error_message = self.error.message
         self._owner.finish_one()
 
 
@@ -156,7 +156,7 @@ class Produce:
             await self._window.wait_for_room()
         request, self._received_at_s = self._request, self._broker.clock.monotonic()
         invalid = ErrorCode.NONE if request.acks in (-1, 0, 1) else ErrorCode.INVALID_REQUIRED_ACKS
-        if request.transactional_id is not None:
+        if request.transactional_id:
             invalid = invalid or self._call.check(WRITE, TRANSACTIONAL_ID, request.transactional_id)
         size_bytes = 0
         for topic in request.topic_data:
@@ -175,6 +175,12 @@ class Produce:
         self._broker.produce.observer.produced(self._batch_count, size_bytes)
         self._call.charge(size_bytes)
         self.finish_one()
+
+    def error_code(self, error: StreamkeepError) -> ErrorCode:
+        """Return the code with which this version of Produce reports a batch's error."""
+        if isinstance(error, InvalidTransactionStateError) and self._call.version >= _ABORTABLE_SINCE:
+            return ErrorCode.TRANSACTION_ABORTABLE
+        return error_code(error, _OVERRIDES)
 
     def finish_one(self) -> None:
         """Count one of the request's batches as finished, and send the response after the last one."""
@@ -256,7 +262,7 @@ class Produce:
         The request's first such batch makes one call to the host for all of the request's partitions.
         """
         transactional_id = self._request.transactional_id
-        if transactional_id is None:
+        if not transactional_id:
             raise InvalidBatchError("a request with transactional batches must have a transactional id")
         self._admit(topic, index, header)
         is_v2 = self._call.version >= _TRANSACTIONS_V2_SINCE

@@ -45,6 +45,7 @@ from streamkeep_common.errors import (
     GroupLoadingError,
     GroupNotEmptyError,
     GroupSubscribedError,
+    InvalidTransactionStateError,
     PartitionNotOwnedError,
     StreamkeepError,
     UnknownGroupError,
@@ -63,6 +64,7 @@ from streamkeep_proto.v1.groups_pb2 import (
 )
 from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest
 
+_ABORTABLE_SINCE: Final = 4
 _TRANSACTIONS_V2_SINCE: Final = 5
 
 _CommittedPartition = wire.OffsetCommitRequestPartition | wire.TxnOffsetCommitRequestPartition
@@ -159,8 +161,11 @@ class GroupOffsetHandlers(Handlers):
                 check_principal(self.broker, call, name, sender)
                 failures = self._write_pending(shard, name, sender, transaction, offsets)
         except StreamkeepError as error:
-            return _fail_all(offsets, _staging_error(error))
-        return {(each.topic_id, each.partition): _staging_error(from_proto(each.error)) for each in failures}
+            return _fail_all(offsets, _staging_error(error, call.version))
+        return {
+            (each.topic_id, each.partition): _staging_error(from_proto(each.error), call.version)
+            for each in failures
+        }
 
     def _write_pending(
         self,
@@ -317,7 +322,9 @@ def _fail_all(offsets: Sequence[TopicOffsets], code: ErrorCode) -> dict[Partitio
     return {(topic.topic_id, each.partition): code for topic in offsets for each in topic.partitions}
 
 
-def _staging_error(error: StreamkeepError) -> ErrorCode:
+def _staging_error(error: StreamkeepError, version: int) -> ErrorCode:
+    if isinstance(error, InvalidTransactionStateError) and version >= _ABORTABLE_SINCE:
+        return ErrorCode.TRANSACTION_ABORTABLE
     if isinstance(error, ConcurrentTransactionsError):  # Not every client retries that code in this request.
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     if isinstance(error, UnknownGroupError):
