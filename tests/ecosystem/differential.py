@@ -24,6 +24,8 @@ DOCUMENTED = {
     "topic_configs: compression.type=zstd": ["NONE", ("producer", 5)],
     "altering_configs: broker": ["INVALID_REQUEST"],
     "refused_joins: session of 2000 ms": ["MEMBER_ID_REQUIRED"],
+    "refused_heartbeats: unknown group": ["UNKNOWN_MEMBER_ID", "UNKNOWN_MEMBER_ID"],
+    "reconciling: commit of another member's partition": ["STALE_MEMBER_EPOCH"],
 }
 """What Streamkeep answers where it deliberately differs."""
 

@@ -19,6 +19,9 @@ DELETE_GROUPS, INCREMENTAL_ALTER_CONFIGS, OFFSET_DELETE, DESCRIBE_PRODUCERS = (
     (61, 0),
 )
 
+CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE = (68, 1), (69, 1)
+DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = (29, 3), (30, 3), (31, 3)
+
 TOPIC, BROKER = 2, 4
 SET, DELETE, APPEND, SUBTRACT = range(4)
 EARLIEST, LATEST, MAX_TIMESTAMP = -2, -1, -3
@@ -404,10 +407,151 @@ def static_members(client):
     yield "removed", list(map(code, client.call(LEAVE_GROUP, group_id="static", members=members).members))
 
 
+class Consumer:
+    """A member of a group that uses the consumer protocol of KIP-848."""
+
+    def __init__(self, client, group, member_id, **identity):
+        self.client, self.identity = client, {"group_id": group, "member_id": member_id, **identity}
+        self.epoch, self.assignment = 0, []
+
+    @property
+    def partitions(self):
+        return sorted(number for topic in self.assignment for number in topic["partitions"])
+
+    def send(self, **fields):
+        response = self.client.call(
+            CONSUMER_GROUP_HEARTBEAT, **self.identity | {"member_epoch": self.epoch} | fields
+        )
+        self.epoch = self.epoch if response.error_code else response.member_epoch
+        if response.assignment is not None:
+            topics = response.assignment.topic_partitions
+            self.assignment = [{"topic_id": it.topic_id, "partitions": it.partitions} for it in topics]
+        return code(response)
+
+    def join(self, topic="assignable", **fields):
+        subscription = {"subscribed_topic_names": topic and [topic], "rebalance_timeout": TIMEOUT_MS}
+        return self.send(**{"member_epoch": 0, "topic_partitions": [], **subscription} | fields)
+
+    def wait_for(self, count):
+        """Acknowledge assignments until one has this many partitions, and leave that one unacknowledged."""
+
+        def acknowledge():
+            if len(self.partitions) != count:
+                self.send(topic_partitions=self.assignment)
+            return len(self.partitions)
+
+        return eventually(acknowledge, lambda found: found == count)
+
+    def commit(self, partition, version=9, **changes):
+        member = {"generation_id_or_member_epoch": self.epoch} | {
+            name: self.identity[name] for name in ("group_id", "member_id")
+        }
+        topics = [
+            {"name": "assignable", "partitions": [{"partition_index": partition, "committed_offset": 1}]}
+        ]
+        return code(self.client.call((8, version), topics=topics, **member | changes).topics[0].partitions[0])
+
+    def fetch_offsets(self, **changes):
+        group = {"member_epoch": self.epoch} | {
+            name: self.identity[name] for name in ("group_id", "member_id")
+        }
+        return code(self.client.call((9, 9), groups=[group | changes]).groups[0])
+
+    def described(self):
+        (group,) = self.client.call(CONSUMER_GROUP_DESCRIBE, group_ids=[self.identity["group_id"]]).groups
+        members = [
+            (
+                it.member_id,
+                it.instance_id,
+                it.subscribed_topic_names,
+                it.subscribed_topic_regex,
+                it.member_type,
+            )
+            for it in group.members
+        ]
+        return code(group), group.group_state, group.assignor_name, sorted(members)
+
+
+def refused_heartbeats(client):
+    client.open_group("unjoined")
+    member = Consumer(client, "unjoined", "a")
+    for name, value in (
+        ("member_id", ""),
+        ("instance_id", ""),
+        ("rack_id", ""),
+        ("member_epoch", -3),
+        ("member_epoch", -2),
+        ("rebalance_timeout", -1),
+        ("topic_partitions", None),
+        ("subscribed_topic_names", None),
+        ("server_assignor", "sticky"),
+        ("subscribed_topic_regex", "("),
+    ):
+        yield f"{name}={value}", member.join(**{name: value})
+    yield "unknown group", member.send(member_epoch=1), member.send(member_epoch=-1)
+    yield "unknown group described", member.described()
+    client.open_group("old")
+    client.join("old", group_instance_id="a")
+    newcomer = Consumer(client, "old", "b")
+    yield "classic group", newcomer.join(), newcomer.described()
+
+
+def reconciling(client):
+    client.create("assignable", 2)
+    client.open_group("modern")
+    first, second = Consumer(client, "modern", "a"), Consumer(client, "modern", "b")
+    yield "first member", first.join(), first.wait_for(2), first.send(topic_partitions=first.assignment)
+    yield "stable", first.described()
+    listed = client.call((16, 5), types_filter=["Consumer"]).groups
+    yield "listed", [(it.group_id, it.protocol_type, it.group_state, it.group_type) for it in listed]
+    yield "unknown member", second.send(member_epoch=1), second.send(member_epoch=-1)
+    yield "future epoch", first.send(member_epoch=99)
+    yield "commits", first.commit(0), first.commit(0, version=8), first.commit(0, member_id="nobody")
+    yield "commit of a future epoch", first.commit(0, generation_id_or_member_epoch=99)
+    yield "commit of a stranger", client.commit("modern", "assignable", 1)
+    yield "fetches", [first.fetch_offsets(**it) for it in ({}, {"member_epoch": 99}, {"member_id": "nobody"})]
+    first_epoch = first.epoch
+    yield "second member", second.join(), first.wait_for(1), second.send(), second.partitions
+    yield "while revoking", first.described()[1], first.commit(0), first.commit(1)
+    yield "released", first.send(topic_partitions=first.assignment), second.wait_for(1)
+    kept, moved = first.partitions[0], second.partitions[0]
+    yield (
+        "old epoch",
+        [first.commit(each, generation_id_or_member_epoch=first_epoch) for each in (kept, moved)],
+    )
+    yield "commit of another member's partition", first.commit(moved)
+    yield "delete while in use", client.delete_group("modern")
+    yield "left", first.send(member_epoch=-1), first.epoch, second.wait_for(2), second.send(member_epoch=-1)
+    yield "empty", first.described()[:2], client.delete_group("modern")
+
+
+def static_consumers(client):
+    client.open_group("named")
+    first, second = (Consumer(client, "named", each, instance_id="i") for each in "ab")
+    yield "joined by pattern", first.join(None, subscribed_topic_regex="assignab.*"), first.wait_for(2)
+    yield "instance in use", second.join(None, subscribed_topic_regex="assignab.*")
+    epoch = first.epoch
+    yield "left temporarily", first.send(member_epoch=-2), first.epoch
+    yield "successor", second.join(None, subscribed_topic_regex="assignab.*"), second.partitions
+    yield "predecessor", first.send(member_epoch=epoch)
+    left = client.call(LEAVE_GROUP, group_id="named", members=[{"group_instance_id": it} for it in "ij"])
+    yield "removed", list(map(code, left.members)), second.send()
+
+
+def acls_without_an_authorizer(client):
+    entry = {"operation": 3, "permission_type": 3}
+    wanted = {"resource_type_filter": 1, "pattern_type_filter": 1, **entry}
+    acl = {"resource_type": 2, "resource_name": "a", "principal": "User:a", "host": "*", **entry}
+    yield "describe", code(client.call(DESCRIBE_ACLS, **wanted))
+    yield "create", list(map(code, client.call(CREATE_ACLS, creations=[acl]).results))
+    yield "delete", list(map(code, client.call(DELETE_ACLS, filters=[wanted]).filter_results))
+
+
 SCENARIOS = (
     *(creating_topics, changing_topics, topic_configs, altering_configs),
     *(producing, idempotence, fetching, deleting_records),
     *(committing, refused_joins, rebalancing, static_members),
+    *(refused_heartbeats, reconciling, static_consumers, acls_without_an_authorizer),
 )
 
 

@@ -8,7 +8,7 @@ from streamkeep import Acl
 from streamkeep_broker.kafka.wire import group_offsets as offsets
 from streamkeep_broker.kafka.wire import groups as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
-from tests.support.kafka.group_member import RawMember, commit, committed
+from tests.support.kafka.group_member import RawConsumer, RawMember, commit, committed
 from tests.support.kafka.secured import secured_cluster
 from tests.support.waiting import DEADLINE_S
 
@@ -21,7 +21,7 @@ DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED
 def secured(tmp_path_factory):
     """Alice, Bob and the operator may read the topic `orders` and the groups named below."""
     with secured_cluster(tmp_path_factory.mktemp("kafka")) as secured:
-        readable = [("topic", "orders"), ("group", "shared"), ("group", "offsets")]
+        readable = [("topic", "orders"), ("group", "shared"), ("group", "offsets"), ("group", "modern")]
         acls = [
             Acl(f"User:{user}", "read", *each) for user in ("alice", "bob", "operator") for each in readable
         ]
@@ -58,6 +58,18 @@ async def test_a_member_belongs_to_its_principal_but_an_operator_can_remove_it(s
         assert await member.heartbeat() == ErrorCode.UNKNOWN_MEMBER_ID
 
 
+async def test_a_kip_848_member_belongs_to_its_principal_and_gets_only_topics_that_it_may_read(secured):
+    async with secured.connect("alice") as alice, secured.connect("bob") as bob:
+        await listed(alice)
+        member = await RawConsumer(alice, "modern", "a").start(subscribed_topic_regex=".*")
+        assert member.partitions == [0]
+        assert await member.send(subscribed_topic_names=["secret"]) == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        other = RawConsumer(bob, "modern", "a")
+        assert await other.join() == await other.send(member_epoch=-1) == DENIED
+        assert await other.commit(0, epoch=member.epoch) == [DENIED]
+        assert await member.send(member_epoch=-1) == 0
+
+
 async def test_offsets_need_access_to_their_topics_whether_or_not_those_exist(secured):
     wanted = {("orders", 0): 0, ("secret", 0): 0, ("missing", 0): 0}
     denied = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -71,7 +83,7 @@ async def test_offsets_need_access_to_their_topics_whether_or_not_those_exist(se
 
 async def test_a_group_without_access_is_neither_listed_nor_usable(secured):
     async with secured.connect("alice") as alice:
-        assert await listed(alice) - {"shared"} == {"offsets"}
+        assert await listed(alice) - {"shared", "modern"} == {"offsets"}
         assert (await RawMember(alice, "hidden").join()).error_code == DENIED
         assert await commit(alice, "hidden", {("orders", 0): 1}) == [DENIED]
         assert await committed(alice, "hidden", [("orders", 0)]) == DENIED

@@ -1,13 +1,14 @@
-"""A member of a classic group that sends each request when the test says so, over a `RawClient`."""
+"""Group members that send each request when the test says so, over a `RawClient`."""
 
 from streamkeep_broker.groups.consumer_protocol import encode_subscription
+from streamkeep_broker.kafka.wire import consumer_groups
 from streamkeep_broker.kafka.wire import group_offsets as offsets
 from streamkeep_broker.kafka.wire import groups as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 
 
 class RawMember:
-    """Uses each API's version that is closest to `version`. By default it subscribes to `orders`."""
+    """A classic member that uses each API's version closest to `version`, and subscribes to `orders`."""
 
     def __init__(
         self, client, group, *, version=99, instance_id=None, protocol_type="consumer", metadata=None
@@ -77,6 +78,48 @@ class RawMember:
 
     async def _call(self, api, request):
         return await self.client.call(api, request, self._version(api))
+
+
+class RawConsumer:
+    """A KIP-848 member that subscribes to `orders`. Its requests return their error codes."""
+
+    def __init__(self, client, group, member_id, *, version=None, instance_id=None):
+        self.client, self.group, self.version = client, group, version
+        self.member_id, self.instance_id = member_id, instance_id
+        self.epoch, self.assignment, self.interval_ms = 0, [], 0
+
+    @property
+    def partitions(self):
+        return [number for topic in self.assignment for number in topic.partitions]
+
+    async def start(self, **changes):
+        assert (await self.join(**changes), await self.acknowledge()) == (0, 0)
+        return self
+
+    async def join(self, **changes):
+        fields = {"member_epoch": 0, "rebalance_timeout_ms": 600_000, "topic_partitions": []}
+        return await self.send(**fields | {"subscribed_topic_names": ["orders"]} | changes)
+
+    async def acknowledge(self):
+        return await self.send(topic_partitions=self.assignment)
+
+    async def send(self, **changes):
+        fields = {"group_id": self.group, "member_id": self.member_id, "instance_id": self.instance_id}
+        request = consumer_groups.ConsumerGroupHeartbeatRequest(
+            **fields | {"member_epoch": self.epoch} | changes
+        )
+        response = await self.client.call(consumer_groups.CONSUMER_GROUP_HEARTBEAT, request, self.version)
+        if not response.error_code:
+            self.member_id, self.epoch = response.member_id, response.member_epoch
+            self.interval_ms = response.heartbeat_interval_ms
+        if response.assignment is not None:
+            self.assignment = response.assignment.topic_partitions
+        return response.error_code
+
+    async def commit(self, *partitions, epoch=None, version=None):
+        sender = {"member_id": self.member_id, "generation_id_or_member_epoch": epoch or self.epoch}
+        positions = {("orders", number): 1 for number in partitions}
+        return await commit(self.client, self.group, positions, version=version, **sender)
 
 
 async def commit(client, group, positions, *, version=None, metadata=None, leader_epoch=-1, **sender):

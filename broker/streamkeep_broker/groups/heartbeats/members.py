@@ -194,7 +194,7 @@ class HeartbeatMembers:
             raise UnavailableError(f"the assignment of group {group.name} could not be stored")
         if not state.is_acknowledged:
             subscribed = {topic.topic_id for topic in self._topics.subscribed(member.about).values()}
-            state.check_acknowledged(subscribed, self._topics.image.topics)
+            state.check_acknowledged(subscribed, self._topics.image.topics, self._now_s())
         self._consumers.release(group, member, state.released(member))
         has_changed = state.advance(member)
         self._check_progress(group, member, state, request)

@@ -14,6 +14,8 @@ from collections.abc import Container
 from streamkeep_broker.groups.group import Member, Partition
 
 REPORT_REQUEST_INTERVAL_S = 3.0
+UNSUBSCRIBED_WAIT_S = 10.0
+"""How long a client is given to finish taking the partitions of a topic that it has unsubscribed from."""
 
 
 class Reconciliation:
@@ -68,19 +70,26 @@ class Reconciliation:
             if self._report_due_s is not None:
                 self._report_due_s = now_s + REPORT_REQUEST_INTERVAL_S
 
-    def check_acknowledged(self, subscribed: Container[bytes], existing: Container[bytes]) -> None:
+    def check_acknowledged(
+        self, subscribed: Container[bytes], existing: Container[bytes], now_s: float
+    ) -> None:
         """Mark the latest assignment as applied if the client's last report matches it.
 
-        Both arguments contain topic ids. A client cannot look up the name of a topic that was deleted or that
-        it no longer subscribes to, so it is not expected to take such a topic's partitions.
+        `subscribed` and `existing` contain topic ids. A client cannot look up the name of a deleted topic, so
+        its partitions are ignored. The same can be true of a topic that the client has unsubscribed from, so
+        its partitions are awaited only for a while.
         """
         if self._reported is None:
             return
+        since_s = self._blocking_since_s
+        awaited = subscribed if since_s is not None and now_s - since_s >= UNSUBSCRIBED_WAIT_S else existing
         to_take, to_release = self.partitions - self._reported, self._reported - self.partitions
-        if any(each[0] in subscribed for each in to_take) or any(each[0] in existing for each in to_release):
+        if any(each[0] in awaited for each in to_take) or any(each[0] in existing for each in to_release):
             return
+        # Revoking partitions that the client never took may cause no report, so one may have to be requested.
         self._reported, self._is_acknowledged = self.partitions, True
-        self._report_due_s = self._blocking_since_s = None
+        self._report_due_s = now_s + REPORT_REQUEST_INTERVAL_S if to_take else None
+        self._blocking_since_s = None
 
     def released(self, member: Member) -> list[Partition]:
         """Return the revoked partitions that the client neither owns nor will take."""
@@ -102,8 +111,9 @@ class Reconciliation:
 
     def needs_report(self, member: Member, now_s: float) -> bool:
         """Return whether the client must be asked for its partitions before its assignment can change."""
-        is_current = member.epoch == self.epoch and member.held.keys() == self.partitions
-        return self._report_due_s is not None and now_s >= self._report_due_s and not is_current
+        if self._is_acknowledged or self._report_due_s is None or now_s < self._report_due_s:
+            return False
+        return member.epoch != self.epoch or member.held.keys() != self.partitions
 
     def is_overdue(self, member: Member, now_s: float) -> bool:
         """Return whether the client has kept revoked partitions for longer than its rebalance timeout."""
