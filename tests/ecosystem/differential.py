@@ -10,9 +10,11 @@ from pathlib import Path
 
 from streamkeep_broker.kafka.configs import IGNORED_CONFIGS, TOPIC_CONFIGS
 from tests.bench.peers.kafka import Kafka
-from tests.ecosystem.script import observe
+from tests.ecosystem import script, transaction_script
 from tests.support.kafka.cluster import InProcessKafkaCluster
 from tests.support.kafka.java import KAFKA, QUICK_START, VERSION
+
+SCENARIOS = (*script.SCENARIOS, *transaction_script.SCENARIOS)
 
 DOCUMENTED = {
     "creating_topics: colliding name": ["NONE", "NONE"],
@@ -24,6 +26,8 @@ DOCUMENTED = {
     "topic_configs: compression.type=zstd": ["NONE", ("producer", 5)],
     "altering_configs: broker": ["INVALID_REQUEST"],
     "refused_joins: session of 2000 ms": ["MEMBER_ID_REQUIRED"],
+    "transactions_v1: batch of the last transaction": [("OUT_OF_ORDER_SEQUENCE_NUMBER", -1)],
+    "transactions_v1: stored epoch": [2],
     "refused_heartbeats: unknown group": ["UNKNOWN_MEMBER_ID", "UNKNOWN_MEMBER_ID"],
     "reconciling: commit of another member's partition": ["STALE_MEMBER_EPOCH"],
 }
@@ -39,7 +43,7 @@ def observe_kafka():
         kafka = Kafka(Path(work), jvm=QUICK_START)
         try:
             kafka.start()
-            return observe(kafka.bootstrap)
+            return script.observe(kafka.bootstrap, SCENARIOS)
         finally:
             kafka.stop()
 
@@ -54,7 +58,7 @@ def verdict(name, theirs, ours):
 
 def main():
     with InProcessKafkaCluster() as cluster:
-        ours = observe(cluster.kafka_address)
+        ours = script.observe(cluster.kafka_address, SCENARIOS)
     theirs = observe_kafka()
     names = [*dict.fromkeys([*theirs, *ours, *DOCUMENTED])]
     verdicts = [verdict(name, theirs.get(name), ours.get(name)) for name in names]

@@ -555,10 +555,10 @@ SCENARIOS = (
 )
 
 
-def observe(address):
-    """Run every scenario against a new cluster of one broker, and return the observations by name."""
+def observe(address, scenarios):
+    """Run the scenarios against a new cluster of one broker, and return the observations by name."""
     observed = {}
-    for scenario in SCENARIOS:
+    for scenario in scenarios:
         client = Client(address)
         try:
             for name, *values in scenario(client):

@@ -62,3 +62,22 @@ def test_a_groups_offsets_are_shown_reset_and_deleted(dev, kafka):
     assert streamctl(dev, "consume counted -g counters -c 3").split() == ["8", "9", "10"]
     assert "counters" in kafka("consumer-groups", "--list").split()
     assert "was successful" in kafka("consumer-groups", "--delete --group counters")
+
+
+def test_the_transactional_copier_copies_exactly_once_and_its_transactional_id_is_described(dev, kafka):
+    numbers = [str(each) for each in range(1, 101)]
+    for topic in ("originals", "copies"):
+        streamctl(dev, f"topic create {topic} --partitions 1")
+    dev.shell("seq 100 | .venv/bin/streamctl produce originals")
+    copying = "--input-topic originals --input-partition 0 --output-topic copies --transactional-id copier"
+    options = "--consumer-group copiers --transaction-size 10 --enable-random-aborts"
+
+    run_tool(
+        "transactional-message-copier", "--broker-list", dev.kafka_bootstrap, *f"{copying} {options}".split()
+    )
+
+    reading = "--topic copies --from-beginning --isolation-level read_committed --max-messages 100"
+    assert kafka("console-consumer", reading).split() == numbers
+    assert re.search(
+        r"copier\s.*\sCompleteCommit", kafka("transactions", "describe --transactional-id copier")
+    )
