@@ -249,7 +249,8 @@ async def failing(stage, scale):
 
     # The limit is reached only if jobs fail faster than they return. The backoff doubles with each failure,
     # so that also happens on a slow machine.
-    options = {"max_failures": None, "backoff_ms": 5_000, "max_backoff_ms": PATIENCE_S * 1_000}
+    backoff_ms = round(max(5_000, 60_000 * scale))
+    options = {"max_failures": None, "backoff_ms": backoff_ms, "max_backoff_ms": PATIENCE_S * 1_000}
     async with QueueConsumer(stage.client, stage.name, queue=stage.name, **options) as queue:
         running = asyncio.create_task(queue.run(handle, concurrency=50))
         stopped = await stage.described(lambda info: info.is_at_limit or (info.waiting and not info.backlog))
