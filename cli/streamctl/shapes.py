@@ -303,6 +303,10 @@ SHAPES: Mapping[str, Shape] = {
     "topic describe": {
         "name": "text",
         "id": "text",
+        "state": "text",
+        "link": "text?",
+        "peer_cluster_id": "text?",
+        "origin_id": "text",
         "settings": {"<setting>": "text"},
         "settings_set": ["text"],
         "partitions": [

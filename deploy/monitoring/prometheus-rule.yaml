@@ -181,6 +181,14 @@ spec:
       labels: {severity: warning}
       annotations: {summary: "a worker of queue {{ $labels.queue }} has held a job for {{ $value | humanizeDuration }}"}
 
+  - name: streamkeep-mirrors
+    rules:
+    - alert: StreamkeepMirrorLagging
+      expr: max by (namespace, link) (streamkeep_mirror_lag_seconds) > 30
+      for: 2m
+      labels: {severity: critical}
+      annotations: {summary: "a failover of link {{ $labels.link }} would lose the last {{ $value | humanizeDuration }}"}
+
   - name: streamkeep-security
     rules:
     - alert: StreamkeepCertificateExpiresSoon

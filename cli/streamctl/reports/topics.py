@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from streamctl.reports.table import Cell, Table
 from streamctl.text import brokers_text, id_list, id_text, setting_text
 from streamkeep import StreamkeepError, TopicPartition
+from streamkeep_common.mirroring import state_name
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 if TYPE_CHECKING:
@@ -164,6 +165,10 @@ def topic_fields(topic: TopicDescription) -> dict[str, object]:
     return {
         "name": info.name,
         "id": id_text(info.topic_id),
+        "state": state_name(info.mirror.state),
+        "link": info.mirror.link or None,
+        "peer_cluster_id": info.mirror.peer_cluster_id or None,
+        "origin_id": id_text(info.mirror.origin_id or info.topic_id),
         "settings": {setting.name: setting.value for setting in info.settings},
         "settings_set": [setting.name for setting in info.settings if not setting.is_default],
         "partitions": [_partition_fields(topic, each) for each in topic.partitions],
@@ -189,6 +194,15 @@ def _partition_fields(topic: TopicDescription, partition: PartitionDescription) 
         "state": partition.state,
         **({"compacted_up_to": partition.compacted_up_to} if topic.is_compacted else {}),
     }
+
+
+def summary_table(topic: TopicDescription) -> Table:
+    """Return the topic's name and id, and its mirror state if it has ever been mirrored or frozen."""
+    info, mirror = topic.info, topic.info.mirror
+    if not info.HasField("mirror"):
+        return Table(("TOPIC", "ID"), [(info.name, id_text(info.topic_id))])
+    row = (info.name, id_text(info.topic_id), state_name(mirror.state), mirror.link, mirror.peer_cluster_id)
+    return Table(("TOPIC", "ID", "STATE", "LINK", "PEER CLUSTER"), [row])
 
 
 def partitions_table(topic: TopicDescription) -> Table:

@@ -110,6 +110,7 @@ from streamkeep_common.image.access import (
 )
 from streamkeep_common.image.features import GROUPS_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
+from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.queues import queue_definition
 from streamkeep_common.retry import RetryPolicy, call_with_retries
@@ -961,9 +962,12 @@ class Admin:
         self, topic_partitions: Iterable[tuple[str, int]]
     ) -> list[OpenTransaction]:
         """List the open transactions in these partitions, including hanging ones. A transaction that begins
-        or ends during the call is left out.
+        or ends during the call is left out, and so are those in mirror topics, which belong to the source.
         """
         before = await self._open_in(topic_partitions_of(topic_partitions))
+        described = await self._describe(sorted({each.topic_partition.topic for each in before}))
+        mirrors = {topic.name for topic in described if topic.mirror.state in MIRROR_STATES}
+        before = [each for each in before if each.topic_partition.topic not in mirrors]
         if not before:
             return []
         listing = await self._list_with_retries()

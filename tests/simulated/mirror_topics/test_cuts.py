@@ -1,5 +1,6 @@
 """Cuts, promotion and compaction of mirrors, while brokers lose power and leaders change."""
 
+import random
 from pathlib import Path
 from unittest.mock import patch
 
@@ -138,6 +139,44 @@ async def test_a_cut_reopens_a_transaction_whose_marker_it_removes(stage):
     await topic.cut(1, CUT_TAIL, TOPIC_PROMOTING)
     assert (await (await topic.subscribe()).push(abort_open_transactions=True)).last_stable_offset == 2
     assert await topic.read() == {}
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_random_cuts_and_power_cuts_leave_exactly_the_records_that_were_not_voided(seed):
+    rng = random.Random(seed)
+
+    async def crash(stage):
+        await stage.sleep(rng.choice([0, 0.001, 0.003, 0.01, 0.05]))
+        victims = rng.sample([1, 2, 3], rng.choice([1, 1, 3]))
+        for each in victims:
+            host = stage.cluster.brokers[each]
+            rng.choice([host.kill, host.cut_power])()
+        await stage.sleep(rng.choice([0, 5]))
+        for each in victims:
+            await stage.cluster.start_broker(each)
+
+    async def story(stage):
+        topic = await Topic.mirror(stage, segment_bytes="4096")
+        expected, end = {}, 0
+        for turn in range(6):
+            writer, tag = await topic.subscribe(), b"turn %d at " % turn
+            assert writer.end == end
+            await writer.push(numbered(end, end + 50, tag))
+            expected |= values(end, end + 50, tag)
+            end += 50
+            await writer.send(numbered(end, end + 5, b"in flight"))
+            for _ in range(rng.choice([1, 1, 2])):
+                kind = rng.choice([CUT_TAIL, CUT_TAIL, CUT_DIVERGED, CUT_RESTART])
+                end = rng.randint(0, end + 100 * (kind == CUT_RESTART))
+                expected = {
+                    key: value for key, value in expected.items() if key < end and kind != CUT_RESTART
+                }
+                await topic.cut(end, kind)
+                await crash(stage)
+        assert await topic.in_sync() == end
+        assert await topic.read() == expected
+
+    play(story, brokers=3)
 
 
 # --- producer ids collide ---

@@ -188,6 +188,7 @@ async def test_a_promoting_topic_aborts_its_open_transactions_and_skips_offsets(
     await (await topic.subscribe()).push(
         frame(0, b"open", producer_id=5, transactional=True) + frame(1, b"plain")
     )
+    assert await stage.admin.list_open_transactions([("m", 0)]) == [], "a copied transaction does not hang"
     await topic.alter(TOPIC_PROMOTING)
     for _attempt in range(2):
         writer = await topic.subscribe()

@@ -58,7 +58,7 @@ def _rule_options(function: F) -> F:
         click.option(
             "--role",
             metavar="NAME|FILE",
-            help="Instead of operations: reader, writer, operator, connect or a role file.",
+            help="Instead of operations: a built-in role, such as reader or writer, or a role file.",
         ),
         click.option(
             "--operation",

@@ -166,11 +166,19 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
 
     While a transaction is open, read-committed consumers stop at the last stable offset. It is then shown
     with the id of the producer that holds it; `streamctl transaction list` has that producer's transaction.
+
+    A topic that has been mirrored also shows whether it is writable, frozen, a mirror or being promoted.
     """
-    from streamctl.reports.topics import describe_topic, partitions_table, settings_table, topic_fields
+    from streamctl.reports.topics import (
+        describe_topic,
+        partitions_table,
+        settings_table,
+        summary_table,
+        topic_fields,
+    )
 
     def show(found: TopicDescription) -> None:
-        summary = Table(("TOPIC", "ID"), [(found.info.name, id_text(found.info.topic_id))])
+        summary = summary_table(found)
         emit(invocation, topic_fields(found), summary, partitions_table(found), settings_table(found))
 
     query_and_show(invocation, watch_s, lambda cluster: describe_topic(cluster, name), show)
