@@ -43,6 +43,7 @@ EDGES = (
     "client/streamkeep/blocking/portal.py",
     "client/streamkeep/connect/connectors/",
     "client/streamkeep/connect/workers/child.py",
+    "client/streamkeep/mirror/kafka/",
     "client/streamkeep/queues/threads.py",
     "client/streamkeep/tables/sending.py",
     "common/streamkeep_common/client_log.py",

@@ -5,7 +5,6 @@ A *config* is a name and value in Kafka's terms, and a *setting* is one of Strea
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -14,123 +13,16 @@ from typing import Final
 from streamkeep_broker.kafka.wire.configs import (
     ConfigOperation,
     ConfigSource,
-    ConfigType,
     DescribeConfigsResourceResult,
     DescribeConfigsSynonym,
     IncrementalConfig,
 )
 from streamkeep_common.errors import InvalidRequestError, InvalidSettingError, UnknownSettingError
 from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_common.settings.types import Integer, Ratio
+from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS, ConfigType, TopicConfig
 
-MAX_LONG: Final = 2**63 - 1
-_UNBOUNDED: Final = 2**53
-"""The largest duration or size that a setting can hold. It stands for Kafka's MAX_LONG."""
-_LONG: Final = re.compile(r"[+-]?[0-9]{1,19}")
 _DEFAULTS: Final = TOPIC_SETTINGS.defaults()
 
-
-@dataclass(frozen=True, slots=True)
-class TopicConfig:
-    """Maps one of Streamkeep's topic settings to the name and type of the Kafka config.
-
-    `words` maps Kafka's values to Streamkeep's where they differ. If `is_size` is set, a value below the
-    setting's minimum is raised to that minimum. If `max_is_unbounded` is set, "no limit" is MAX_LONG in Kafka
-    and -1 in Streamkeep.
-    """
-
-    name: str
-    setting: str
-    type: ConfigType
-    words: Mapping[str, str] = field(default_factory=dict)
-    is_size: bool = False
-    max_is_unbounded: bool = False
-
-    def to_setting(self, value: str) -> str:
-        """Convert a Kafka config value to Streamkeep's format for the setting. Raises InvalidSettingError."""
-        kind, text = TOPIC_SETTINGS[self.setting].type, value.strip()
-        try:
-            if self.words:
-                text = self._word(text.lower() if self.type is ConfigType.BOOLEAN else text)
-            elif isinstance(kind, Integer):
-                text = str(self._number(text, kind))
-            elif isinstance(kind, Ratio):
-                text = f"{_fraction(text):.6f}"
-            return kind.format(kind.parse(text))
-        except ValueError as error:
-            raise InvalidSettingError(
-                f"Invalid value {value[:80]} for configuration {self.name}: {error}"
-            ) from None
-
-    def to_kafka(self, text: str) -> str:
-        """Convert a setting's value from Streamkeep's format to the Kafka config value."""
-        if self.type is ConfigType.DOUBLE:
-            return str(float(text))
-        if text == str(_UNBOUNDED) or (self.max_is_unbounded and text == "-1"):
-            return str(MAX_LONG)
-        return next((word for word, ours in self.words.items() if ours == text), text)
-
-    def _word(self, text: str) -> str:
-        if text not in self.words:
-            raise ValueError(f"expected {' or '.join(self.words)}")
-        return self.words[text]
-
-    def _number(self, text: str, kind: Integer) -> int:
-        if not _LONG.fullmatch(text) or int(text) > MAX_LONG:
-            raise ValueError("expected an integer")
-        number, allows_minus_one = int(text), bool(kind.special)
-        if number > kind.maximum:
-            return -1 if self.max_is_unbounded else kind.maximum
-        if number >= kind.minimum or (number == -1 and allows_minus_one):
-            return number
-        if self.is_size and (number >= 0 or allows_minus_one):
-            return kind.minimum if number >= 0 else -1
-        raise ValueError(f"expected at least {kind.minimum}{', or -1' if allows_minus_one else ''}")
-
-
-def _fraction(text: str) -> float:
-    try:
-        return float(text)
-    except ValueError:
-        raise ValueError("expected a number from 0 to 1") from None
-
-
-_ROWS: Final = (
-    TopicConfig("cleanup.policy", "cleanup_policy", ConfigType.LIST),
-    TopicConfig("delete.retention.ms", "delete_retention_ms", ConfigType.LONG),
-    TopicConfig("index.interval.bytes", "index_interval_bytes", ConfigType.INT, is_size=True),
-    TopicConfig("max.compaction.lag.ms", "max_compaction_lag_ms", ConfigType.LONG, max_is_unbounded=True),
-    TopicConfig("max.message.bytes", "max_batch_bytes", ConfigType.INT, is_size=True),
-    TopicConfig(
-        "message.timestamp.after.max.ms", "timestamp_after_max_ms", ConfigType.LONG, max_is_unbounded=True
-    ),
-    TopicConfig(
-        "message.timestamp.before.max.ms", "timestamp_before_max_ms", ConfigType.LONG, max_is_unbounded=True
-    ),
-    TopicConfig(
-        "message.timestamp.type",
-        "timestamp_type",
-        ConfigType.STRING,
-        {"CreateTime": "create", "LogAppendTime": "append"},
-    ),
-    TopicConfig("min.cleanable.dirty.ratio", "min_cleanable_ratio", ConfigType.DOUBLE),
-    TopicConfig("min.compaction.lag.ms", "min_compaction_lag_ms", ConfigType.LONG),
-    TopicConfig("min.insync.replicas", "min_insync_replicas", ConfigType.INT),
-    TopicConfig("retention.bytes", "retention_bytes", ConfigType.LONG, is_size=True),
-    TopicConfig("retention.ms", "retention_ms", ConfigType.LONG),
-    TopicConfig("segment.bytes", "segment_bytes", ConfigType.INT, is_size=True),
-    TopicConfig("segment.ms", "segment_ms", ConfigType.LONG),
-    TopicConfig(
-        "unclean.leader.election.enable",
-        "unclean_leader_election",
-        ConfigType.BOOLEAN,
-        {"true": "on", "false": "off"},
-    ),
-    TopicConfig("streamkeep.catch.up.rate.bytes", "catch_up_rate_bytes", ConfigType.LONG),
-    TopicConfig("streamkeep.durability", "durability", ConfigType.STRING),
-    TopicConfig("streamkeep.min.free.bytes", "min_free_bytes", ConfigType.LONG),
-)
-TOPIC_CONFIGS: Final = {row.name: row for row in _ROWS}
 
 IGNORED_CONFIGS: Final = (
     "compression.gzip.level",
@@ -229,7 +121,7 @@ def describe_topic(
     min_insync_replicas = min(int(_DEFAULTS["min_insync_replicas"]), replication_factor)
     defaults = {**_DEFAULTS, "min_insync_replicas": str(min_insync_replicas)}
     described = []
-    for row in _ROWS:
+    for row in TOPIC_CONFIGS.values():
         values = [(defaults[row.setting], ConfigSource.DEFAULT)]
         if row.setting in settings:
             values.insert(0, (settings[row.setting], ConfigSource.TOPIC))
@@ -267,5 +159,8 @@ def read_only_config(
 
 def config_table() -> str:
     """Return Kafka's name and default for each topic setting, as a Markdown table."""
-    rows = (f"| `{row.name}` | `{row.setting}` | `{row.to_kafka(_DEFAULTS[row.setting])}` |" for row in _ROWS)
+    rows = (
+        f"| `{row.name}` | `{row.setting}` | `{row.to_kafka(_DEFAULTS[row.setting])}` |"
+        for row in TOPIC_CONFIGS.values()
+    )
     return "\n".join(["| Kafka's name | Streamkeep's name | default |", "|---|---|---|", *rows, ""])

@@ -16,6 +16,7 @@ from streamkeep.client import Client, parse_bootstrap
 from streamkeep.references import resolve_references
 from streamkeep.security import CREDENTIAL_OPTIONS, TLS_OPTIONS, ClientSecurity
 from streamkeep_common.limits import MAX_GROUP_NAME, MIB
+from streamkeep_common.records import Codec
 from streamkeep_common.text_files import text_of
 
 STATE_PREFIX: Final = "__mirror."
@@ -33,7 +34,8 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_-]{0,99}")
 _TOPIC_PATTERN = re.compile(r"[a-zA-Z0-9._*-]{1,249}")
 _MAX_PATTERNS = 1_000
 _PATTERN_LISTS = ("topics", "exclude_topics", "groups", "exclude_groups")
-_KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls")
+_KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls", "compression")
+_CODECS = tuple(each.name.lower() for each in Codec)
 _SECURITY_KEYS = ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)
 
 
@@ -96,6 +98,7 @@ class LinkConfig:
     groups: tuple[str, ...] = ("*",)
     exclude_groups: tuple[str, ...] = ()
     acls: bool = False
+    compression: str = "none"
 
     def __post_init__(self) -> None:
         check_link_name(self.name)
@@ -109,6 +112,10 @@ class LinkConfig:
             raise LinkFileError("a link cannot copy to Kafka: the destination must be a Streamkeep cluster")
         if self.acls and self.source.is_kafka:
             raise LinkFileError("`acls` cannot be copied from Kafka: add them with `streamctl acl add`")
+        if self.compression not in _CODECS:
+            raise LinkFileError(f"`compression` must be one of {', '.join(_CODECS)}")
+        if self.compression != "none" and not self.source.is_kafka:
+            raise LinkFileError("`compression` applies only to Kafka: other batches are copied as they are")
 
     @classmethod
     def load(cls, path: str | os.PathLike[str], find_context: FindContext | None = None) -> LinkConfig:

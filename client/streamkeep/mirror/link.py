@@ -18,7 +18,7 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.groups.outbox import CommitErrors
 from streamkeep.groups.session import MemberSession
 from streamkeep.mirror.cluster_source import ClusterSource
-from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.config import LinkConfig, LinkFileError
 from streamkeep.mirror.copier import Copier
 from streamkeep.mirror.destination import Destination
 from streamkeep.mirror.leader import Leader
@@ -56,9 +56,7 @@ async def open_source(config: LinkConfig, client: Client | None = None) -> Async
     async with AsyncExitStack() as stack:
         source: Source
         if config.source.is_kafka:
-            from streamkeep.mirror.kafka import open_kafka
-
-            source = open_kafka(config)
+            source = _open_kafka(config)
         else:
             if client is None:
                 client = config.source.client(request_timeout_ms=REQUEST_TIMEOUT_MS)
@@ -66,6 +64,17 @@ async def open_source(config: LinkConfig, client: Client | None = None) -> Async
             source = ClusterSource(client, config)
         stack.push_async_callback(source.aclose)
         yield source
+
+
+def _open_kafka(config: LinkConfig) -> Source:
+    try:
+        from streamkeep.mirror.kafka.source import KafkaSource
+        from streamkeep_common.seams.real.clock import RealClock
+    except ModuleNotFoundError as error:
+        raise LinkFileError(
+            "copying from Kafka needs an extra: pip install '/path/to/streamkeep[kafka]'"
+        ) from error
+    return KafkaSource(config, RealClock())
 
 
 class Link:

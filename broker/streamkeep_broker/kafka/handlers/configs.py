@@ -28,7 +28,6 @@ from streamkeep_broker.kafka.wire.configs import (
     AlterConfigsResponse,
     ConfigOperation,
     ConfigSource,
-    ConfigType,
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResourceResult,
@@ -45,6 +44,7 @@ from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE, TOPI
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.settings import TOPIC_SETTINGS, BrokerSettings, TopicSettings
+from streamkeep_common.settings.kafka_names import ConfigType
 from streamkeep_proto.v1.coordinator_pb2 import AlterTopicSettings, AlterTopicSettingsRequest
 from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
 

@@ -24,17 +24,6 @@ class ConfigSource(IntEnum):
     DEFAULT = 5
 
 
-class ConfigType(IntEnum):
-    """Kafka's codes for the type of a config's value."""
-
-    BOOLEAN = 1
-    STRING = 2
-    INT = 3
-    LONG = 5
-    DOUBLE = 6
-    LIST = 7
-
-
 class ConfigOperation(IntEnum):
     """What IncrementalAlterConfigs does with a value."""
 

@@ -6,14 +6,13 @@ from hypothesis import strategies as st
 
 from streamkeep_broker.kafka.configs import (
     IGNORED_CONFIGS,
-    MAX_LONG,
-    TOPIC_CONFIGS,
     describe_topic,
     setting_changes,
 )
 from streamkeep_broker.kafka.wire.configs import ConfigOperation, IncrementalConfig
 from streamkeep_common.errors import InvalidRequestError, InvalidSettingError, UnknownSettingError
 from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_common.settings.kafka_names import MAX_LONG, TOPIC_CONFIGS
 
 
 def change(name, value, operation=ConfigOperation.SET, current=None):

@@ -1,0 +1,204 @@
+"""The calls that a mirror link makes to a Kafka cluster, as coroutines that raise Streamkeep's errors."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping
+from concurrent.futures import Future
+from typing import Any, TypeVar
+
+import confluent_kafka as kafka
+from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka.admin import AdminClient, ConfigResource, ConfigSource, OffsetSpec, ResourceType
+
+from streamkeep.mirror.config import KAFKA_SCHEME, Endpoint, LinkFileError
+from streamkeep.mirror.kafka.converting import KafkaConfig
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import (
+    AuthenticationFailedError,
+    AuthorizationFailedError,
+    StreamkeepError,
+    UnavailableError,
+    UnknownTopicError,
+)
+
+K = TypeVar("K")
+
+TIMEOUT_S = 5.0
+
+FIXED_PROPERTIES = {
+    "enable.auto.commit": "false",
+    "enable.partition.eof": "true",
+    "auto.offset.reset": "error",
+    "isolation.level": "read_committed",
+    "check.crcs": "true",
+    "allow.auto.create.topics": "false",
+}
+"""The consumer properties on which an exact copy depends. A link file cannot set them."""
+
+_RESERVED = (*FIXED_PROPERTIES, "bootstrap.servers", "metadata.broker.list")
+_REFUSALS = (KafkaError._AUTHENTICATION, KafkaError._SSL, KafkaError.SASL_AUTHENTICATION_FAILED)
+_FORBIDDEN = (
+    KafkaError.TOPIC_AUTHORIZATION_FAILED,
+    KafkaError.GROUP_AUTHORIZATION_FAILED,
+    KafkaError.CLUSTER_AUTHORIZATION_FAILED,
+)
+_UNKNOWN_TOPIC = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC, KafkaError.UNKNOWN_TOPIC_ID)
+
+
+def client_properties(endpoint: Endpoint) -> dict[str, Any]:
+    """Return the librdkafka properties for a Kafka source. Raises LinkFileError for a reserved property."""
+    for name in (each for each in _RESERVED if each in endpoint.kafka):
+        raise LinkFileError(f"the link sets the Kafka property {name} itself: remove it from the link file")
+    defaults = {"client.id": "streamkeep-mirror", "log_level": 0, "allow.auto.create.topics": "false"}
+    return {**defaults, **endpoint.kafka, "bootstrap.servers": endpoint.bootstrap.removeprefix(KAFKA_SCHEME)}
+
+
+def invalid_properties(error: KafkaException) -> LinkFileError:
+    """Return the error for properties with which librdkafka refuses to create a client."""
+    return LinkFileError(f"the Kafka properties are invalid: {error.args[0].str()}")
+
+
+def error_of(error: KafkaError) -> StreamkeepError:
+    """Convert an error of librdkafka. Any error that is not known to be permanent counts as retriable."""
+    message = f"Kafka: {error.str()}"
+    if error.code() in _REFUSALS:
+        return AuthenticationFailedError(message, advice="Check the `kafka` table of the link file.")
+    if error.code() in _FORBIDDEN:
+        return AuthorizationFailedError(message, advice="Check the ACLs of the link's principal in Kafka.")
+    return UnknownTopicError(message) if error.code() in _UNKNOWN_TOPIC else UnavailableError(message)
+
+
+class KafkaAdmin:
+    """Describes a Kafka cluster's topics, offsets and groups. It never changes anything."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        self._connection_error: KafkaError | None = None
+        try:
+            self._client = AdminClient({**client_properties(endpoint), "error_cb": self._on_error})
+        except KafkaException as error:
+            raise invalid_properties(error) from None
+
+    async def cluster_id(self) -> str:
+        cluster = await self._result(self._client.describe_cluster(request_timeout=TIMEOUT_S))
+        return str(cluster.cluster_id or "")
+
+    async def topic_names(self) -> list[str]:
+        listing = asyncio.to_thread(self._client.list_topics, timeout=TIMEOUT_S)
+        try:
+            return sorted((await listing).topics)
+        except KafkaException as error:
+            raise self._failure(error) from None
+
+    async def topics(self, names: Collection[str]) -> dict[str, tuple[bytes, int]]:
+        """Return the id and partition count of those topics that exist and are not Kafka's own. The id is
+        empty if Kafka is older than 2.8."""
+        if not names:
+            return {}
+        futures = self._client.describe_topics(kafka.TopicCollection(list(names)), request_timeout=TIMEOUT_S)
+        found = await self._results(futures, skip_unknown=True)
+        return {
+            name: (_id_bytes(each.topic_id), len(each.partitions))
+            for name, each in found.items()
+            if not each.is_internal
+        }
+
+    async def configs(self, names: Collection[str]) -> dict[str, list[KafkaConfig]]:
+        """Return the configs of those topics that exist."""
+        if not names:
+            return {}
+        resources = [ConfigResource(ResourceType.TOPIC, name) for name in names]
+        futures = self._client.describe_configs(resources, request_timeout=TIMEOUT_S)
+        own = ConfigSource.DYNAMIC_TOPIC_CONFIG
+        return {
+            resource.name: [
+                KafkaConfig(each.name, each.value, each.source in (own, own.value))
+                for each in entries.values()
+                if each.value is not None
+            ]
+            for resource, entries in (await self._results(futures, skip_unknown=True)).items()
+        }
+
+    async def log_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
+        return await self._offsets(partitions, OffsetSpec.earliest(), kafka.IsolationLevel.READ_UNCOMMITTED)
+
+    async def stable_offsets(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
+        return await self._offsets(partitions, OffsetSpec.latest(), kafka.IsolationLevel.READ_COMMITTED)
+
+    async def high_watermarks(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
+        return await self._offsets(partitions, OffsetSpec.latest(), kafka.IsolationLevel.READ_UNCOMMITTED)
+
+    async def groups(self) -> dict[str, bool]:
+        """Return whether each consumer group may have members."""
+        listing = await self._result(self._client.list_consumer_groups(request_timeout=TIMEOUT_S))
+        for error in listing.errors:
+            raise error_of(error.args[0] if isinstance(error, KafkaException) else error)
+        idle = (kafka.ConsumerGroupState.EMPTY, kafka.ConsumerGroupState.DEAD)
+        return {each.group_id: each.state not in idle for each in listing.valid}
+
+    async def group_offsets(
+        self, groups: Collection[str]
+    ) -> dict[str, dict[TopicPartition, tuple[int, str]]]:
+        """Return each group's committed offsets with their metadata."""
+        futures: dict[str, Future[Any]] = {}
+        for group in groups:  # librdkafka takes one group per request.
+            request = [kafka.ConsumerGroupTopicPartitions(group)]
+            futures |= self._client.list_consumer_group_offsets(request, request_timeout=TIMEOUT_S)
+        offsets: dict[str, dict[TopicPartition, tuple[int, str]]] = {}
+        for group, found in (await self._results(futures)).items():
+            for each in found.topic_partitions:
+                if each.error is not None and not isinstance(
+                    error := error_of(each.error), UnknownTopicError
+                ):
+                    raise error
+                if each.offset >= 0:
+                    committed = (each.offset, each.metadata or "")
+                    offsets.setdefault(group, {})[TopicPartition(each.topic, each.partition)] = committed
+        return offsets
+
+    async def _offsets(
+        self, partitions: Collection[TopicPartition], spec: OffsetSpec, isolation: kafka.IsolationLevel
+    ) -> dict[TopicPartition, int]:
+        if not partitions:
+            return {}
+        request = {kafka.TopicPartition(*each): spec for each in partitions}
+        futures = self._client.list_offsets(request, isolation_level=isolation, request_timeout=TIMEOUT_S)
+        found = await self._results(futures)
+        return {TopicPartition(each.topic, each.partition): info.offset for each, info in found.items()}
+
+    async def _result(self, future: Future[Any]) -> Any:
+        return (await self._results({None: future}))[None]
+
+    async def _results(self, futures: Mapping[K, Future[Any]], *, skip_unknown: bool = False) -> dict[K, Any]:
+        outcomes = await asyncio.gather(*map(asyncio.wrap_future, futures.values()), return_exceptions=True)
+        results = {}
+        for key, outcome in zip(futures, outcomes, strict=True):
+            if isinstance(outcome, KafkaException):
+                error = self._failure(outcome)
+                if not (skip_unknown and isinstance(error, UnknownTopicError)):
+                    raise error
+            elif isinstance(outcome, BaseException):
+                raise UnavailableError(f"Kafka's response could not be read: {outcome}")
+            else:
+                results[key] = outcome
+        self._client.poll(0)  # Delivers the queued connection errors, which are now out of date.
+        self._connection_error = None
+        return results
+
+    def _failure(self, failure: KafkaException) -> StreamkeepError:
+        """Convert a call's error. A call that finds no broker only times out, so report why it found none."""
+        self._client.poll(0)
+        error: KafkaError = failure.args[0]
+        is_unreached = error.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT)
+        return error_of(
+            self._connection_error if is_unreached and self._connection_error is not None else error
+        )
+
+    def _on_error(self, error: KafkaError) -> None:
+        if error.code() != KafkaError._ALL_BROKERS_DOWN:
+            self._connection_error = error
+
+
+def _id_bytes(uuid: Any) -> bytes:
+    halves = (uuid.get_most_significant_bits(), uuid.get_least_significant_bits()) if uuid is not None else ()
+    return b"".join(each.to_bytes(8, "big", signed=True) for each in halves) if any(halves) else b""

@@ -1,0 +1,137 @@
+"""Converts Kafka's records to frames with the same offsets, and Kafka's topic configs to settings. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from streamkeep.mirror.frames import Chunk
+from streamkeep_common.errors import InvalidBatchError, InvalidSettingError, StreamkeepError
+from streamkeep_common.limits import (
+    KIB,
+    MAX_HEADERS_PER_BATCH,
+    MAX_HEADERS_PER_RECORD,
+    MAX_RECORDS_PER_BATCH,
+    MAX_TIMESTAMP_MS,
+)
+from streamkeep_common.records import Codec
+from streamkeep_common.records.compacted import NO_TIMESTAMP, Stamp, compacted_frame
+from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
+
+EPOCH = 1
+"""The source epoch of every frame from Kafka. Kafka's own leader epochs are not tracked."""
+
+FRAME_BYTES = 512 * KIB
+"""A frame takes no record that would make it larger than this, unless the record is its first."""
+
+_RECORD_OVERHEAD_BYTES = 24
+_HEADER_OVERHEAD_BYTES = 12
+_DEFAULTS = TOPIC_SETTINGS.defaults()
+
+assert FRAME_BYTES // _HEADER_OVERHEAD_BYTES < MAX_HEADERS_PER_BATCH, "a frame's size limits its headers"
+
+
+class KafkaRecord(NamedTuple):
+    """One committed record of a Kafka partition. Header values may be None, like keys and values."""
+
+    offset: int
+    key: bytes | None
+    value: bytes | None
+    timestamp_ms: int
+    headers: Sequence[tuple[str, bytes]] = ()
+
+    @property
+    def size_bytes(self) -> int:
+        """An upper bound of the bytes that the record adds to a frame before compression."""
+        size_bytes = _RECORD_OVERHEAD_BYTES + len(self.key or b"") + len(self.value or b"")
+        for name, value in self.headers:
+            size_bytes += _HEADER_OVERHEAD_BYTES + len(name.encode()) + len(value or b"")
+        return size_bytes
+
+
+class KafkaConfig(NamedTuple):
+    """One config of a Kafka topic. `is_own` is true if it was set on the topic rather than inherited."""
+
+    name: str
+    value: str
+    is_own: bool
+
+
+def chunks_of(
+    records: Iterable[KafkaRecord], offset: int, end_offset: int, *, codec: Codec, now_ms: int
+) -> Iterator[Chunk]:
+    """Yield one chunk for each frame, so that they cover all offsets from `offset` to `end_offset` - 1.
+
+    Offsets without a record become gaps. A record without a timestamp gets `now_ms`. For a record that no
+    frame can hold, this raises InvalidBatchError with its offset after yielding the records before it.
+    """
+    stamp = Stamp(EPOCH, now_ms)
+    held: list[KafkaRecord] = []
+    held_bytes = 0
+    for record in records:
+        size_bytes, problem = record.size_bytes, _problem_of(record)
+        if (
+            problem
+            or held_bytes + size_bytes > FRAME_BYTES
+            or record.offset - offset >= MAX_RECORDS_PER_BATCH
+        ):
+            yield from _cover(held, offset, record.offset, stamp, codec)
+            held, held_bytes, offset = [], 0, record.offset
+        if problem:
+            raise _unfit(record, problem)
+        held.append(record._replace(timestamp_ms=now_ms) if record.timestamp_ms == NO_TIMESTAMP else record)
+        held_bytes += size_bytes
+    yield from _cover(held, offset, end_offset, stamp, codec)
+
+
+def _problem_of(record: KafkaRecord) -> str:
+    if not NO_TIMESTAMP <= record.timestamp_ms <= MAX_TIMESTAMP_MS:
+        return f"its timestamp, {record.timestamp_ms}, is not between 0 and {MAX_TIMESTAMP_MS}"
+    if len(record.headers) > MAX_HEADERS_PER_RECORD:
+        return f"it has {len(record.headers)} headers, and the limit is {MAX_HEADERS_PER_RECORD}"
+    return ""
+
+
+def _unfit(record: KafkaRecord, problem: str) -> InvalidBatchError:
+    return InvalidBatchError(f"the record at offset {record.offset} cannot be copied: {problem}")
+
+
+def _cover(
+    records: Sequence[KafkaRecord], offset: int, end_offset: int, stamp: Stamp, codec: Codec
+) -> Iterator[Chunk]:
+    """Yield a frame with the records, and empty frames for the offsets that do not fit into it."""
+    while offset < end_offset:
+        next_offset = min(end_offset, offset + MAX_RECORDS_PER_BATCH)
+        try:
+            frame = compacted_frame(
+                offset,
+                next_offset,
+                stamp,
+                offsets=[each.offset for each in records],
+                keys=[each.key for each in records],
+                values=[each.value for each in records],
+                timestamps_ms=[each.timestamp_ms for each in records],
+                headers={index: each.headers for index, each in enumerate(records) if each.headers},
+                codec=codec,
+            )
+        except StreamkeepError as error:  # Only a frame with a single record can be too large.
+            raise _unfit(records[0], error.message) from None
+        yield Chunk(offset, next_offset, frame, EPOCH)
+        records, offset = (), next_offset
+
+
+def settings_of(configs: Iterable[KafkaConfig]) -> tuple[dict[str, str], list[str]]:
+    """Return the settings whose values in Kafka differ from Streamkeep's defaults, and the topic's own
+    configs that cannot be mapped, as NAME=VALUE."""
+    settings, unmapped = {}, []
+    for config in configs:
+        if (row := TOPIC_CONFIGS.get(config.name)) is not None:
+            with suppress(InvalidSettingError):
+                if (value := row.to_setting(config.value)) != _DEFAULTS[row.setting]:
+                    settings[row.setting] = value
+                continue
+        if config.is_own or row is not None:
+            unmapped.append(f"{config.name}={config.value}")
+    return settings, sorted(unmapped)

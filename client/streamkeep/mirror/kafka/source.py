@@ -1,0 +1,134 @@
+"""A Kafka cluster as the source of a mirror link."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.kafka.admin import KafkaAdmin
+from streamkeep.mirror.kafka.converting import EPOCH, settings_of
+from streamkeep.mirror.kafka.reading import KafkaReaders
+from streamkeep.mirror.source import Reader, SourceCluster, SourcePartition, SourceTopic
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import (
+    ClusterMismatchError,
+    CorruptDataError,
+    OffsetOutOfRangeError,
+    UnknownTopicError,
+    UnsupportedFeatureError,
+)
+from streamkeep_common.image.access import Acl
+from streamkeep_common.seams.clock import Clock
+from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from streamkeep_proto.v1.groups_pb2 import TopicOffsets
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
+
+_INTERNAL_TOPICS = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state")
+_NO_END = 2**63 - 1
+
+
+class KafkaSource:
+    """Implements `Source` for Apache Kafka. Raises LinkFileError if the link's Kafka properties are invalid.
+
+    It reads committed records only. Its restore points do not hold transactions back, so they can divide one.
+    """
+
+    def __init__(self, config: LinkConfig, clock: Clock) -> None:
+        self._config = config
+        self._clock = clock
+        self._admin = KafkaAdmin(config.source)
+        self._readers = KafkaReaders(config, self._admin, clock)
+
+    async def describe(self) -> SourceCluster:
+        cluster_id = await self._admin.cluster_id()
+        names = filter(self._config.selects_topic, await self._admin.topic_names())
+        found = await self._admin.topics([each for each in names if each not in _INTERNAL_TOPICS])
+        topics = {}
+        for name, configs in (await self._admin.configs(found)).items():
+            topic_id, partitions = found[name]
+            topics[name] = SourceTopic(name, topic_id, topic_id, partitions, *settings_of(configs))
+        return SourceCluster(cluster_id, topics)
+
+    async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
+        admin = self._admin
+        partitions = [
+            TopicPartition(each.name, number) for each in topics for number in range(each.partitions)
+        ]
+        point = RestorePoint(cluster_id=await admin.cluster_id())
+        starts, stable = await admin.log_starts(partitions), await admin.stable_offsets(partitions)
+        await self._add_groups(point, topics)
+        ends = await admin.high_watermarks(partitions)
+        point.time_ms = self._clock.now_ms()
+        for topic in topics:
+            added = point.topics.add(topic=topic.name, topic_id=topic.topic_id)
+            for each in (TopicPartition(topic.name, number) for number in range(topic.partitions)):
+                added.partitions.add(
+                    log_start_offset=starts[each],
+                    stable_offset=stable[each],
+                    end_offset=ends[each],
+                    last_epoch=EPOCH,
+                    leader_epoch=EPOCH,
+                )
+        return point
+
+    async def _add_groups(self, point: RestorePoint, topics: Collection[SourceTopic]) -> None:
+        selected = {each.name: each for each in topics}
+        groups = sorted(filter(self._config.selects_group, await self._admin.groups()))
+        for group, committed in (await self._admin.group_offsets(groups)).items():
+            by_topic: dict[str, TopicOffsets] = {}
+            for (name, number), (offset, metadata) in sorted(committed.items()):
+                if name in selected and number < selected[name].partitions:
+                    empty = TopicOffsets(topic=name, topic_id=selected[name].topic_id)
+                    by_topic.setdefault(name, empty).partitions.add(
+                        partition=number, offset=offset, metadata=metadata
+                    )
+            if by_topic:
+                point.groups.add(group=group, topics=by_topic.values())
+
+    async def active_groups(self, groups: Collection[str]) -> list[str]:
+        has_members = await self._admin.groups()
+        return [each for each in groups if has_members.get(each)]
+
+    async def list_acls(self) -> list[Acl]:
+        raise UnsupportedFeatureError("ACLs cannot be copied from Kafka")
+
+    async def read(
+        self,
+        partition: SourcePartition,
+        offset: int,
+        *,
+        last_epoch: int,  # noqa: ARG002 - Kafka's leader epochs are not tracked
+        wake: Callable[[], None],
+    ) -> Reader:
+        topic_partition = partition.topic_partition
+        await self._check_ids(partition)
+        if offset < (start := await self.log_start(partition)):
+            raise OffsetOutOfRangeError(f"{topic_partition} begins at offset {start} in Kafka")
+        if offset > (end := (await self._admin.high_watermarks([topic_partition]))[topic_partition]):
+            raise CorruptDataError(
+                f"{topic_partition} ends at offset {end} in Kafka, but its mirror ends at {offset}: Kafka "
+                "has lost records. Delete the mirror to copy the topic again"
+            )
+        return self._readers.open(partition, offset, wake)
+
+    async def log_start(self, partition: SourcePartition) -> int:
+        return (await self._admin.log_starts([partition.topic_partition]))[partition.topic_partition]
+
+    async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:  # noqa: ARG002
+        """All of a Kafka partition counts as one epoch, which never ends."""
+        return epoch, _NO_END
+
+    async def compacted_end(self, partition: SourcePartition) -> tuple[int, int]:  # noqa: ARG002
+        """Kafka does not tell clients how far it has compacted a partition."""
+        return EPOCH, 0
+
+    async def aclose(self) -> None:
+        await self._readers.aclose()
+
+    async def _check_ids(self, partition: SourcePartition) -> None:
+        topic = partition.topic_partition.topic
+        if (cluster_id := await self._admin.cluster_id()) != partition.cluster_id:
+            raise ClusterMismatchError(f"the source is now cluster {cluster_id}, not {partition.cluster_id}")
+        found = await self._admin.topics([topic])
+        if topic not in found or found[topic][0] != partition.topic_id:
+            raise UnknownTopicError(f"topic '{topic}' was deleted in Kafka")
