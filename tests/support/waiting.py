@@ -2,6 +2,8 @@
 
 import asyncio
 
+from streamkeep_common.errors import StreamkeepError
+
 DEADLINE_S = 150.0
 """Ends a wait, or a whole test with real processes, that hangs. A heavily loaded machine stays within it."""
 
@@ -27,3 +29,19 @@ def growing_timeouts(first_s, last_s=30.0):
         yield timeout_s
         timeout_s *= 2
     raise AssertionError(f"no timeout up to {last_s:g} s gave the expected result")
+
+
+async def eventually(check, within_s=DEADLINE_S):
+    """Await `check()` until it neither fails an assertion nor misses something that does not exist yet.
+
+    Returns its result, or raises its last error after `within_s`.
+    """
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + within_s
+    while True:
+        try:
+            return await check()
+        except (AssertionError, LookupError, StreamkeepError):
+            if loop.time() > deadline_s:
+                raise
+        await asyncio.sleep(0.2)

@@ -249,7 +249,7 @@ def _kafka_properties(table: object, prefix: str = "") -> dict[str, str]:
     """Return librdkafka properties by name. TOML reads an unquoted dotted name as nested tables."""
     if not isinstance(table, dict):
         raise LinkFileError("`kafka` must be a table of librdkafka properties")
-    properties = {}
+    properties: dict[str, str] = {}
     for key, value in table.items():
         if isinstance(value, dict):
             properties |= _kafka_properties(value, f"{prefix}{key}.")

@@ -9,7 +9,13 @@ from typing import Any, TypeVar
 
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
-from confluent_kafka.admin import AdminClient, ConfigResource, ConfigSource, OffsetSpec, ResourceType
+from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented, but not re-exported
+    AdminClient,
+    ConfigResource,
+    ConfigSource,
+    OffsetSpec,
+    ResourceType,
+)
 
 from streamkeep.mirror.config import KAFKA_SCHEME, Endpoint, LinkFileError
 from streamkeep.mirror.kafka.converting import KafkaConfig
@@ -36,6 +42,7 @@ FIXED_PROPERTIES = {
 }
 """The consumer properties on which an exact copy depends. A link file cannot set them."""
 
+_EARLIEST, _LATEST = OffsetSpec.earliest(), OffsetSpec.latest()  # type: ignore[no-untyped-call]
 _RESERVED = (*FIXED_PROPERTIES, "bootstrap.servers", "metadata.broker.list")
 _REFUSALS = (KafkaError._AUTHENTICATION, KafkaError._SSL, KafkaError.SASL_AUTHENTICATION_FAILED)
 _FORBIDDEN = (
@@ -74,8 +81,9 @@ class KafkaAdmin:
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._connection_error: KafkaError | None = None
+        properties: dict[str, Any] = {**client_properties(endpoint), "error_cb": self._on_error}
         try:
-            self._client = AdminClient({**client_properties(endpoint), "error_cb": self._on_error})
+            self._client = AdminClient(properties)
         except KafkaException as error:
             raise invalid_properties(error) from None
 
@@ -120,13 +128,13 @@ class KafkaAdmin:
         }
 
     async def log_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
-        return await self._offsets(partitions, OffsetSpec.earliest(), kafka.IsolationLevel.READ_UNCOMMITTED)
+        return await self._offsets(partitions, _EARLIEST, kafka.IsolationLevel.READ_UNCOMMITTED)
 
     async def stable_offsets(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
-        return await self._offsets(partitions, OffsetSpec.latest(), kafka.IsolationLevel.READ_COMMITTED)
+        return await self._offsets(partitions, _LATEST, kafka.IsolationLevel.READ_COMMITTED)
 
     async def high_watermarks(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
-        return await self._offsets(partitions, OffsetSpec.latest(), kafka.IsolationLevel.READ_UNCOMMITTED)
+        return await self._offsets(partitions, _LATEST, kafka.IsolationLevel.READ_UNCOMMITTED)
 
     async def groups(self) -> dict[str, bool]:
         """Return whether each consumer group may have members."""

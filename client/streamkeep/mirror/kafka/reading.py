@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from typing import Any
 
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
@@ -181,7 +182,7 @@ class _Consumer:
             raise invalid_properties(error) from None
         self._clock = clock
         self._codec = Codec[config.compression.upper()]
-        self._assigned: dict[TopicPartition, KafkaReader] = {}
+        self._assigned: dict[tuple[Any, Any], KafkaReader] = {}
 
     def close(self) -> None:
         self._consumer.close()
@@ -223,7 +224,7 @@ class _Consumer:
             message = self._consumer.poll(0 if count else POLL_S)
             if message is None:
                 break
-            reader = self._assigned.get((message.topic(), message.partition()))  # type: ignore[arg-type]
+            reader = self._assigned.get((message.topic(), message.partition()))
             if reader is None:  # librdkafka recovers from an error without a partition by itself.
                 _logger.debug("Kafka's consumer reports: %s", message.error())
                 continue

@@ -1,0 +1,138 @@
+"""Links from Kafka. Streamkeep's Kafka listener stands in for it, unlike in the trial kafka-migration."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from streamkeep import Admin, Consumer, Producer
+from streamkeep.mirror import Endpoint, LinkConfig, LinkFileError
+from streamkeep.mirror.kafka import reading
+from streamkeep.mirror.link import open_source, run_link
+from streamkeep.testing import Cluster
+from streamkeep_common.tasks import cancel_and_wait
+from tests.support.waiting import eventually
+
+
+@pytest.fixture(scope="module")
+def clusters():
+    with Cluster(kafka=True) as source, Cluster() as destination:
+        yield source, destination
+
+
+def config_of(clusters, topic, *, properties=None, **settings):
+    source = Endpoint(f"kafka://{clusters[0].kafka_bootstrap}", kafka=properties or {})
+    destination = Endpoint(clusters[1].bootstrap)
+    return LinkConfig(name=topic, source=source, destination=destination, topics=(topic,), **settings)
+
+
+@asynccontextmanager
+async def running(config):
+    task = asyncio.create_task(run_link(config))
+    try:
+        yield task
+    finally:
+        (outcome,) = await cancel_and_wait(task)
+    assert isinstance(outcome, asyncio.CancelledError), outcome
+
+
+async def contents(cluster, topic):
+    """Return the end offset and the committed records of each partition."""
+    async with Consumer(cluster.bootstrap, null_headers=True) as consumer:
+        partitions = await consumer.partitions_for(topic)
+        await consumer.assign(dict.fromkeys(partitions, "earliest"))
+        ends = await consumer.end_offsets(partitions)
+        records = [
+            (each.partition, each.offset, each.key, each.value, each.timestamp_ms, list(each.headers))
+            async for each in consumer.records(until=ends)
+        ]
+    return ends, sorted(records)
+
+
+async def agree(clusters, topic):
+    wanted = await contents(clusters[0], topic)
+
+    async def check():
+        assert await contents(clusters[1], topic) == wanted
+
+    await eventually(check)
+    return wanted[1]
+
+
+async def test_records_gaps_settings_and_group_offsets_arrive_as_they_are_in_kafka(clusters):
+    async with Admin(clusters[0].bootstrap) as source, Admin(clusters[1].bootstrap) as destination:
+        await source.create_topic("orders", partitions=2, settings={"retention_ms": 86_400_000})
+        async with Producer(clusters[0].bootstrap, transactional_id="writer") as producer:
+            for number, is_committed in enumerate((True, True, False, True, False)):
+                transaction = await producer.begin_transaction()
+                await transaction.send("orders", b"v%d" % number, key=b"", partition=0, timestamp_ms=number)
+                await transaction.send("orders", None, partition=0, headers=[("a", b"1"), ("a", None)])
+                await producer.flush()
+                await (transaction.commit() if is_committed else transaction.abort())
+        await eventually(lambda: delete_before(source, 3))
+        await source.alter_group_offsets("billing", {("orders", 0): 6})
+
+        async def has_followed():
+            offsets = (await destination.list_group_offsets(["billing"])).values_or_raise()["billing"]
+            assert offsets["orders", 0].offset == 6
+
+        async with running(config_of(clusters, "orders", compression="lz4")):
+            assert [record[1] for record in await agree(clusters, "orders")] == [3, 4, 9, 10]
+            await eventually(has_followed)
+            assert (await destination.describe_topic_settings("orders"))["retention_ms"].value == "86400000"
+            (topic,) = (await destination.describe_mirror("orders")).topics
+            assert (topic.state, topic.lag_records, topic.holes) == ("copying", 0, 0)
+
+
+async def delete_before(admin, offset):
+    (await admin.delete_records({("orders", 0): offset})).values_or_raise()
+
+
+async def test_a_partition_that_outruns_its_window_loses_and_repeats_nothing_across_a_restart(
+    clusters, monkeypatch
+):
+    monkeypatch.setattr(reading.KafkaReaders, "window_bytes", 50_000)
+    monkeypatch.setattr(reading, "ROUND_BYTES", 100_000)
+    await clusters[0].aio.create_topic("large")
+    for total in (500, 1_000):
+        async with Producer(clusters[0].bootstrap) as producer:
+            await producer.send_many("large", [b"%1000d" % number for number in range(total - 500, total)])
+        async with running(config_of(clusters, "large")):
+            assert len(await agree(clusters, "large")) == total
+
+
+async def test_a_topic_that_is_created_again_in_kafka_does_not_reach_the_old_mirror(clusters):
+    async with Admin(clusters[0].bootstrap) as source, Admin(clusters[1].bootstrap) as destination:
+
+        async def create(*values):
+            await source.create_topic("again", partitions=1)
+            async with Producer(clusters[0].bootstrap) as producer:
+                await producer.send_many("again", values)
+
+        async def is_gone():
+            (topic,) = (await destination.describe_mirror("again")).topics
+            assert (topic.state, topic.detail) == (
+                "source-gone",
+                "the source topic was deleted and created again",
+            )
+
+        await create(b"old")
+        async with running(config_of(clusters, "again")):
+            copied = await agree(clusters, "again")
+            await source.delete_topic("again")
+            await create(b"new", b"newer")
+            await eventually(is_gone)
+        assert (await contents(clusters[1], "again"))[1] == copied
+
+
+@pytest.mark.parametrize(
+    ("properties", "message"),
+    [
+        ({"sasl.usrname": "x"}, 'No such configuration property: "sasl.usrname"'),
+        ({"isolation.level": "read_uncommitted"}, "sets the Kafka property isolation.level itself"),
+    ],
+)
+async def test_invalid_properties_are_named(clusters, properties, message):
+    with pytest.raises(LinkFileError, match=message):
+        async with open_source(config_of(clusters, "t", properties=properties)):
+            pass
