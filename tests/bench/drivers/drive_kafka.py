@@ -83,11 +83,11 @@ def percentiles(latencies_ms):
     return {"p50": counted[len(counted) // 2], "p99": counted[int(len(counted) * 0.99)]}
 
 
-def sync(bootstrap, topic, size):
+def sync(bootstrap, topic, size, count=SYNC_RECORDS):
     """One record, its acknowledgement, the next."""
     producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
     value, latencies = b"x" * size, []
-    for _ in range(SYNC_RECORDS):
+    for _ in range(count):
         began = time.perf_counter()
         producer.produce(topic, value, partition=0)
         producer.flush(10)

@@ -95,11 +95,11 @@ def percentiles(latencies_ms: list[float]) -> dict[str, float]:
     return {"p50": counted[len(counted) // 2], "p99": counted[int(len(counted) * 0.99)]}
 
 
-async def sync(bootstrap: str, topic: str, size: int) -> dict[str, float]:
+async def sync(bootstrap: str, topic: str, size: int, count: int = SYNC_RECORDS) -> dict[str, float]:
     """One record, its acknowledgement, the next."""
     value, latencies = b"x" * size, []
     async with Producer(bootstrap, linger_ms=0) as producer:
-        for _ in range(SYNC_RECORDS):
+        for _ in range(count):
             began = time.perf_counter()
             await (await producer.send(topic, value, partition=0))
             latencies.append((time.perf_counter() - began) * 1e3)

@@ -15,8 +15,9 @@ from contextlib import AsyncExitStack, closing
 
 NAME = f"waits-{os.getpid()}"
 RECORD_BYTES = 100
+LONE_RECORDS = 400
 GROUPS = [f"{NAME}-{number}" for number in range(32)]
-COMMIT_S = 3
+COMMIT_S = 2
 
 
 async def measure_streamkeep(bootstrap):
@@ -41,7 +42,7 @@ async def measure_streamkeep(bootstrap):
             await asyncio.sleep(0.1)
         end_s = time.perf_counter() + COMMIT_S
         commits = sum(await asyncio.gather(*(commit_until(each, end_s) for each in members)))
-    record = await sync(bootstrap, NAME, RECORD_BYTES)
+    record = await sync(bootstrap, NAME, RECORD_BYTES, LONE_RECORDS)
     async with Producer(bootstrap, transactional_id=NAME) as producer:
         return record, await latencies(producer, NAME, b"x" * RECORD_BYTES), commits
 
@@ -64,7 +65,7 @@ def measure_kafka(bootstrap):
     cluster = {"bootstrap.servers": bootstrap}
     admin = AdminClient(cluster)
     admin.create_topics([NewTopic(NAME, 1, 3)])[NAME].result()
-    record = sync(bootstrap, NAME, RECORD_BYTES)
+    record = sync(bootstrap, NAME, RECORD_BYTES, LONE_RECORDS)
     with ThreadPoolExecutor(len(GROUPS)) as threads:
         commits = sum(threads.map(commit_for_a_while, GROUPS))
     producer = Producer({**cluster, **PRODUCER, "transactional.id": NAME})
