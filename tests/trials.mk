@@ -1,6 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
-	connect-verify connect-playground kafka-differential kafka-transactions kafka-debezium security allocations tables interop fuzz kafka-fuzz mutants
+	connect-verify connect-playground kafka-differential kafka-transactions kafka-debezium kafka-migration security allocations tables interop fuzz kafka-fuzz mutants
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -63,6 +63,9 @@ kafka-differential: setup ## One client script against Kafka and Streamkeep, wit
 
 kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers through kills, and zombies (ROUNDS)
 	$(BIN)/python -m tests.ecosystem.transactions --rounds $(or $(ROUNDS),2)
+
+kafka-migration: setup ## Groups that have read half a topic in Kafka continue on Streamkeep (RECORDS)
+	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),200000)
 
 kafka-debezium: setup ## Two Kafka Connect workers run Debezium on PostgreSQL, through kills
 	tests/connectors/servers.sh postgresql
