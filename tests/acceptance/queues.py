@@ -253,7 +253,7 @@ async def failing(stage, scale):
     options = {"max_failures": None, "backoff_ms": backoff_ms, "max_backoff_ms": PATIENCE_S * 1_000}
     async with QueueConsumer(stage.client, stage.name, queue=stage.name, **options) as queue:
         running = asyncio.create_task(queue.run(handle, concurrency=50))
-        stopped = await stage.described(lambda info: info.is_at_limit or (info.waiting and not info.backlog))
+        stopped = await stage.described(lambda info: info.is_at_limit or info.waiting + info.leased == count)
         await stage.kill_host()
         is_broken = False
         await stage.drained()
