@@ -33,11 +33,13 @@ TABLE_SETTINGS = {"cleanup_policy": "compact", "max_compaction_lag_ms": "500", "
 SMALLER = (
     (topics, "TRANSACTIONS_PARTITIONS", 2),
     (internal_topics, "TRANSACTIONS_PARTITIONS", 2),
-    (machine, "KAFKA_EPOCH_LIMIT", 5),
     (retention_clock, "TRUSTED_AFTER_S", TRUSTED_AFTER_S),
     (rewriter, "UNCHANGED_FROM_BYTES", 0),
 )
-"""Epochs run out after a few transactions, and compaction keeps every batch's header, as for large ones."""
+"""Few idle partitions save time, and compaction keeps every batch's header, as it does for large ones."""
+
+FEW_EPOCHS = (machine, "KAFKA_EPOCH_LIMIT", 5)
+"""In odd seeds, epochs run out after a few transactions. In even ones, successors share a producer id."""
 
 REQUIRED = (
     *(f"v{protocol} {event}" for protocol in (1, 2) for event in ("committed", "aborted", "recovered")),
@@ -206,13 +208,13 @@ async def story(simulation):
 
 
 @contextmanager
-def shortened():
+def shortened(seed):
     with few_offsets_partitions(), ExitStack() as stack:
-        for module, name, value in SMALLER:
+        for module, name, value in (*SMALLER, FEW_EPOCHS) if seed % 2 else SMALLER:
             stack.enter_context(patch.object(module, name, value))
         yield
 
 
 def run_seed(seed, *, keep_trace=False):
     """Raises SeedFailedError."""
-    return run_story(seed, story, shortened=shortened(), keep_trace=keep_trace)
+    return run_story(seed, story, shortened=shortened(seed), keep_trace=keep_trace)
