@@ -44,7 +44,7 @@ def append_marker(
 
     If the partition has already seen this producer epoch, the request is a retry. Nothing is appended then,
     because a second marker could end a later transaction. The future gives -1 once the original marker is
-    replicated.
+    replicated. It also gives -1 if a mirror or a frozen topic drops the marker.
 
     `client_epoch` is given for a Kafka producer whose sequence numbers continue in its next transaction.
     """
@@ -57,16 +57,19 @@ def append_marker(
         leadership.wait(pending, log.producers.by_id[producer_id].batches[0].next_offset)
         leadership.check_waiters()
     else:
-        # An open transaction from an earlier epoch has lost its marker and is not part of this commit.
-        transaction = log.transactions.open.get(producer_id)
-        is_hanging = transaction is not None and transaction.producer_epoch < producer_epoch - 1
+        commit = commit and not _has_hanging_transaction(partition, producer_id, producer_epoch)
         sequence = 0 if client_epoch is None else log.producers.next_sequence(producer_id, client_epoch)
         batch = marker_batch(
-            producer_id,
-            producer_epoch,
-            commit=commit and not is_hanging,
-            now_ms=now_ms,
-            next_sequence=sequence,
+            producer_id, producer_epoch, commit=commit, now_ms=now_ms, next_sequence=sequence
         )
         partition.append(batch, batch.records, leader_epoch=0, pending=pending, is_own=True)
     return pending.stored
+
+
+def _has_hanging_transaction(partition: Partition, producer_id: int, marker_epoch: int) -> bool:
+    """Return whether the producer's open transaction is older than the one that a marker of this epoch ends.
+
+    Such a transaction has lost its own marker, and must not be committed by a later one.
+    """
+    transaction = partition.log.transactions.open.get(producer_id)
+    return transaction is not None and transaction.producer_epoch < marker_epoch - 1

@@ -89,11 +89,7 @@ class Partitions:
         self._on_isr_due = on_isr_due
         self._replica_logs = ReplicaLogs(logs, broker_id=broker_id)
         self._replica_reset = DamagedReplicaReset(
-            logs,
-            clock=clock,
-            on_reset=self._replica_was_reset,
-            on_end=self._rehost,
-            on_failure=on_failure,
+            logs, clock=clock, on_reset=self._replica_was_reset, on_end=self._rehost, on_failure=on_failure
         )
         self._mirrors = MirrorIndex()
         self._cutter = Cutter(logs, clock=clock, on_end=self._rehost, on_failure=on_failure)

@@ -20,6 +20,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     TopicInfo,
     TopicListing,
 )
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_WRITABLE
 
 D = TypeVar("D")
 
@@ -132,8 +133,8 @@ def topic_listing(topic: TopicImage) -> TopicListing:
         partitions=len(topic.partitions),
         replication_factor=topic.replication_factor,
         internal=topic.internal,
-        state=None if topic.mirror is None else topic.mirror.state,
-        link=None if topic.mirror is None else topic.mirror.link,
+        state=TOPIC_WRITABLE if topic.mirror is None else topic.mirror.state,
+        link="" if topic.mirror is None else topic.mirror.link,
     )
 
 

@@ -126,13 +126,15 @@ class MirrorPush(_message.Message):
     log_start_offset: _builtins.int
     """Records below this offset may be deleted. The log start never moves back, nor past the high watermark."""
     compaction_limit: _builtins.int
-    """The partition may be compacted below this offset, which is its end in the latest stored restore point. The limit
-    never moves back within a leader epoch; 0 = unchanged.
+    """The partition may be compacted below this offset, which is its last stable offset in the latest stored restore
+    point. The limit never moves back within a mirror version; 0 = unchanged.
     """
     lag_ms: _builtins.int
     """The time since the link requested its latest stored restore point, in ms; absent = unknown."""
     abort_open_transactions: _builtins.bool
-    """Append an abort marker for each open transaction. Only allowed in the state TOPIC_PROMOTING."""
+    """Append an abort marker for each open transaction. In the state TOPIC_MIRROR, the markers must fit below
+    skip_to_offset, because the source may still use any later offset.
+    """
     skip_to_offset: _builtins.int
     """If the log ends below this offset, append empty frames up to it. One push may skip at most 2^32 offsets."""
     frames: _builtins.bytes

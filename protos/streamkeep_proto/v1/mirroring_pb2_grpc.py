@@ -49,8 +49,9 @@ class MirrorServiceServicer:
     def MirrorAppend(self, request_iterator, context):
         """Appends frames to partitions that this broker leads, of topics in the state TOPIC_MIRROR or TOPIC_PROMOTING. Each
         start and each push gets one result, in order within its subscription. A result with an error ends the
-        subscription, and the pushes that follow it get no result. The client then discards what it has in flight and
-        subscribes again. This RPC is also served without gRPC (see FindRecordPort).
+        subscription at once, so neither earlier nor later pushes get a result after it. The client then discards what it
+        has in flight and subscribes again.
+        This RPC is also served without gRPC (see FindRecordPort).
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

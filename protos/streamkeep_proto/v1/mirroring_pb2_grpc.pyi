@@ -41,8 +41,9 @@ class MirrorServiceStub:
     MirrorAppend: _grpc.StreamStreamMultiCallable[_mirroring_pb2.MirrorAppendRequest, _mirroring_pb2.MirrorAppendResponse]
     """Appends frames to partitions that this broker leads, of topics in the state TOPIC_MIRROR or TOPIC_PROMOTING. Each
     start and each push gets one result, in order within its subscription. A result with an error ends the
-    subscription, and the pushes that follow it get no result. The client then discards what it has in flight and
-    subscribes again. This RPC is also served without gRPC (see FindRecordPort).
+    subscription at once, so neither earlier nor later pushes get a result after it. The client then discards what it
+    has in flight and subscribes again.
+    This RPC is also served without gRPC (see FindRecordPort).
     """
 
 @_typing.type_check_only
@@ -53,8 +54,9 @@ class MirrorServiceAsyncStub(MirrorServiceStub):
     MirrorAppend: _aio.StreamStreamMultiCallable[_mirroring_pb2.MirrorAppendRequest, _mirroring_pb2.MirrorAppendResponse]  # type: ignore[assignment]
     """Appends frames to partitions that this broker leads, of topics in the state TOPIC_MIRROR or TOPIC_PROMOTING. Each
     start and each push gets one result, in order within its subscription. A result with an error ends the
-    subscription, and the pushes that follow it get no result. The client then discards what it has in flight and
-    subscribes again. This RPC is also served without gRPC (see FindRecordPort).
+    subscription at once, so neither earlier nor later pushes get a result after it. The client then discards what it
+    has in flight and subscribes again.
+    This RPC is also served without gRPC (see FindRecordPort).
     """
 
 class MirrorServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -68,8 +70,9 @@ class MirrorServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_abc.Iterator[_mirroring_pb2.MirrorAppendResponse], _abc.AsyncIterator[_mirroring_pb2.MirrorAppendResponse]]:
         """Appends frames to partitions that this broker leads, of topics in the state TOPIC_MIRROR or TOPIC_PROMOTING. Each
         start and each push gets one result, in order within its subscription. A result with an error ends the
-        subscription, and the pushes that follow it get no result. The client then discards what it has in flight and
-        subscribes again. This RPC is also served without gRPC (see FindRecordPort).
+        subscription at once, so neither earlier nor later pushes get a result after it. The client then discards what it
+        has in flight and subscribes again.
+        This RPC is also served without gRPC (see FindRecordPort).
         """
 
 def add_MirrorServiceServicer_to_server(servicer: MirrorServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
