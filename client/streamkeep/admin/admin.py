@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import random
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Literal, Self, TypeVar, cast
@@ -213,6 +213,9 @@ from streamkeep_proto.v1.transactions_pb2 import (
 )
 
 if TYPE_CHECKING:
+    from streamkeep.mirror.config import LinkConfig
+    from streamkeep.mirror.operations.drill import DrillReport
+    from streamkeep.mirror.operations.plans import Report
     from streamkeep.mirror.status import MirrorStatus
 
 Q = TypeVar("Q", bound=Message)
@@ -923,6 +926,114 @@ class Admin:
         return await delete_link(
             self, self._client, link, delete_topics=delete_topics, validate_only=validate_only
         )
+
+    async def switchover(
+        self,
+        link: LinkConfig,
+        *,
+        topics: Collection[str] = (),
+        dry_run: bool = False,
+        progress: Callable[[str], None] = _logger.info,
+    ) -> Report:
+        """Move the writers of a running link's topics (default: all) to this cluster, its destination,
+        without losing a record. The source's topics become mirrors, unless the source is Kafka.
+
+        Raises MirrorOperationError if the link lags or a group has members in the source. Like the other
+        operations on links, an interrupted call can be repeated, and `progress` is told about each step.
+        """
+        from streamkeep.mirror.link import open_source
+        from streamkeep.mirror.operations.switchover import switchover, switchover_from_kafka
+
+        if link.source.is_kafka:
+            async with open_source(link) as kafka:
+                return await switchover_from_kafka(
+                    link, kafka, self._client, topics=topics, dry_run=dry_run, progress=progress
+                )
+        async with self._source_of(link) as source:
+            return await switchover(
+                link, source, self._client, topics=topics, dry_run=dry_run, progress=progress
+            )
+
+    async def cancel_switchover(
+        self, link: LinkConfig, *, topics: Collection[str] = (), force: bool = False, dry_run: bool = False
+    ) -> Report:
+        """Make the source's topics writable again after an interrupted switchover to this cluster.
+
+        Raises MirrorOperationError if this cluster has already promoted them. `force` skips that check, and
+        does not contact this cluster; use it only if this cluster is lost.
+        """
+        from streamkeep.mirror.operations.switchover import cancel_switchover
+
+        async with self._source_of(link) as source:
+            destination = None if force else self._client
+            return await cancel_switchover(link, source, destination, topics=topics, dry_run=dry_run)
+
+    async def failover(
+        self,
+        link: str,
+        *,
+        topics: Collection[str] = (),
+        skip: int = 10_000_000,
+        keep_all: bool = False,
+        dry_run: bool = False,
+        progress: Callable[[str], None] = _logger.info,
+    ) -> Report:
+        """Make this cluster's mirrors of a link (default: all) writable after the loss of the link's source.
+
+        Transactions and group offsets go back to the latest restore point, and the committed records that
+        this cuts are saved in `<topic>.diverged`. `keep_all` cuts nothing, and may leave transactions
+        incomplete. New records begin `skip` offsets after the kept ones. Raises MirrorOperationError if the
+        link is unknown, or if it has no restore point and `keep_all` is false.
+        """
+        from streamkeep.mirror.operations.failover import failover
+
+        return await failover(
+            self._client,
+            link,
+            topics=topics,
+            skip=skip,
+            keep_all=keep_all,
+            dry_run=dry_run,
+            progress=progress,
+        )
+
+    async def failback(
+        self,
+        link: LinkConfig,
+        *,
+        topics: Collection[str] = (),
+        dry_run: bool = False,
+        progress: Callable[[str], None] = _logger.info,
+    ) -> Report:
+        """After a failover to this cluster, make the recovered source's topics (default: all) its mirrors.
+
+        The committed records that only the source has are saved there in `<topic>.diverged`, and then cut.
+        Raises MirrorOperationError if this cluster's topics were not promoted from that source.
+        """
+        from streamkeep.mirror.operations.failback import failback
+
+        async with self._source_of(link) as source:
+            return await failback(
+                link, source, self._client, topics=topics, dry_run=dry_run, progress=progress
+            )
+
+    async def drill(
+        self,
+        link: LinkConfig,
+        *,
+        topics: Collection[str] = (),
+        dry_run: bool = False,
+        progress: Callable[[str], None] = _logger.info,
+    ) -> DrillReport:
+        """Compare this cluster's mirrors (default: all) with the source of a running link, and return the
+        findings. Unless `dry_run` is set, also rehearse a failover and a failback with a scratch topic."""
+        from streamkeep.mirror.operations.drill import drill
+
+        async with self._source_of(link) as source:
+            return await drill(link, source, self._client, topics=topics, dry_run=dry_run, progress=progress)
+
+    def _source_of(self, link: LinkConfig) -> Client:
+        return link.source.client(request_timeout_ms=round(self._timeout_s * 1_000))
 
     # --- transactions ---
 

@@ -139,6 +139,11 @@ class Admin(Handle):
     list_mirrors = _blocking(AsyncioAdmin.list_mirrors)
     describe_mirror = _blocking(AsyncioAdmin.describe_mirror)
     delete_mirror = _blocking(AsyncioAdmin.delete_mirror)
+    switchover = _blocking(AsyncioAdmin.switchover)
+    cancel_switchover = _blocking(AsyncioAdmin.cancel_switchover)
+    failover = _blocking(AsyncioAdmin.failover)
+    failback = _blocking(AsyncioAdmin.failback)
+    drill = _blocking(AsyncioAdmin.drill)
 
     # --- transactions ---
 

@@ -132,6 +132,7 @@ ASKING = {
     "group members": "g",
     "group reset": "g t --to-earliest",
     "mirror delete": "m --yes",
+    "mirror failover": "m --yes",
     "mirror list": "",
     "mirror status": "m",
     "queue create": "q --topic t",
@@ -200,7 +201,9 @@ ASKING = {
 """Every command that asks a cluster something, with what it needs."""
 NOT_ASKING = {
     "cluster init": "it asks the members that it names",
-    "mirror run": "its file names the clusters",
+    **{
+        f"mirror {verb}": "its file names the clusters" for verb in ("run", "switchover", "failback", "drill")
+    },
     "context show": "it reads a file",
 }
 

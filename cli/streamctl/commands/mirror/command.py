@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from streamctl.commands.mirror.links import link_options, load_link
+from streamctl.commands.mirror.regions import check_name, drill, failback, failover, switchover
 from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import (
@@ -17,7 +18,6 @@ from streamctl.invocation import (
     dry_run_option,
     list_options,
     pass_invocation,
-    usage_errors,
     yes_option,
 )
 from streamctl.text import counted
@@ -97,7 +97,7 @@ def status(invocation: Invocation, /, *, name: str, max_lag_s: float | None, wat
 
     if max_lag_s is not None and watch_s is not None:
         raise click.UsageError("--max-lag and --watch cannot be used together")
-    _check_name(name)
+    check_name(name)
 
     def show(link: MirrorStatus) -> None:
         emit(invocation, status_fields(link), *status_tables(link))
@@ -141,7 +141,7 @@ def delete(invocation: Invocation, /, *, name: str, delete_topics: bool, dry_run
             ),
         )
 
-    _check_name(name)
+    check_name(name)
     topics = call(validate_only=True)
     what = f"link {name}" + (f" and {counted(len(topics), 'mirror topic')}" if topics else "")
     if not dry_run:
@@ -153,10 +153,5 @@ def delete(invocation: Invocation, /, *, name: str, delete_topics: bool, dry_run
         note(f"{'would delete' if dry_run else 'deleted'} {what}")
 
 
-def _check_name(name: str) -> None:
-    from streamkeep.mirror.config import check_link_name
-
-    if name.endswith(".toml"):
-        raise click.UsageError("this command takes the `name` from the link file, not the file itself")
-    with usage_errors():
-        check_link_name(name)
+for _command in (switchover, failover, failback, drill):
+    mirror.add_command(_command)

@@ -1,0 +1,278 @@
+"""Rehearses a disaster without touching production data.
+
+A drill compares a link's mirrors with their source. It then takes a scratch topic, on a scratch link of its
+own, through a failover, a failback and a switchover between the two real clusters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Final
+
+from streamkeep.client import Client
+from streamkeep.consumer.consumer import Consumer
+from streamkeep.mirror.catalog import describe_topics, topics_of_link
+from streamkeep.mirror.cluster_source import ClusterSource
+from streamkeep.mirror.config import DRILL_PREFIX, LinkConfig
+from streamkeep.mirror.diverged import diverged_topic
+from streamkeep.mirror.link import Link
+from streamkeep.mirror.operations import comparison, plans
+from streamkeep.mirror.operations.failback import failback
+from streamkeep.mirror.operations.failover import failover
+from streamkeep.mirror.operations.plans import MirrorOperationError, listed
+from streamkeep.mirror.operations.steps import POLL_S, Progress, StoredPoints, admin_of, for_each, silently
+from streamkeep.mirror.operations.switchover import MAX_LAG_S, switchover
+from streamkeep.mirror.state import ensure_state_topic, state_name
+from streamkeep.producer.producer import Producer
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import (
+    AuthorizationFailedError,
+    GroupNotEmptyError,
+    UnknownGroupError,
+    UnknownTopicError,
+)
+from streamkeep_common.tasks import cancel_and_wait, start_task
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+
+_PARTITIONS: Final = 2
+_START_S: Final = 60.0
+"""How long the scratch link may take to store a point. It may have to outwait that of an interrupted
+drill."""
+
+
+@dataclass(slots=True)
+class DrillReport:
+    """What a drill has found. A duration is None if the drill did not get to that step."""
+
+    findings: list[str] = field(default_factory=list)
+    """Everything that would go wrong in a real failover. The drill has passed if there is nothing."""
+    compared_partitions: int = 0
+    lag_ms: int | None = None
+    """How long the link took to store a restore point with the source's latest records. A failover loses
+    about that much (the recovery point objective)."""
+    failover_ms: int | None = None
+    failback_ms: int | None = None
+    switchover_pause_ms: int | None = None
+    warnings: list[str] = field(default_factory=list)
+    """The checks that were left out."""
+
+
+async def drill(
+    config: LinkConfig,
+    source: Client,
+    destination: Client,
+    *,
+    topics: Collection[str] = (),
+    dry_run: bool = False,
+    progress: Progress = silently,
+) -> DrillReport:
+    """Check that a failover of a running link would work, and return what the check found.
+
+    `topics` limits the comparison of the two clusters. With `dry_run`, nothing is written to either of them,
+    so the rehearsal with a scratch topic is left out.
+    """
+    report = DrillReport()
+    progress("comparing the two clusters")
+    pairs = await _matching_topics(config, source, destination, topics, report)
+    if pairs:
+        await _compare(config.name, source, destination, pairs, report)
+    try:
+        if users := await comparison.missing_users(source, destination):
+            report.findings.append(f"the destination has ACLs, but no users, for {listed(users)}")
+    except AuthorizationFailedError:
+        report.warnings.append("users were not compared, because that needs `describe` on both clusters")
+    if not dry_run:
+        await _Rehearsal(config, source, destination, report, progress).run()
+    return report
+
+
+async def _matching_topics(
+    config: LinkConfig, source: Client, destination: Client, wanted: Collection[str], report: DrillReport
+) -> list[tuple[TopicInfo, TopicInfo]]:
+    """Report the topics that are not mirrored properly, and return each other topic with its mirror."""
+    originals = await describe_topics(source, lambda each: config.selects_topic(each.name))
+    mirrors = await topics_of_link(destination, config.name)
+    names = originals.keys() | mirrors.keys()
+    if unknown := set(wanted) - names:
+        raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
+    if not names:
+        report.findings.append(f"link {config.name} selects no topic")
+    pairs = []
+    for name in sorted(set(wanted) or names):
+        if problem := comparison.topic_problem(config.name, originals.get(name), mirrors.get(name)):
+            report.findings.append(f"topic {name} {problem}")
+        else:
+            pairs.append((originals[name], mirrors[name]))
+            report.findings += comparison.setting_differences(*pairs[-1])
+    return pairs
+
+
+async def _compare(
+    link: str,
+    source: Client,
+    destination: Client,
+    pairs: Sequence[tuple[TopicInfo, TopicInfo]],
+    report: DrillReport,
+) -> None:
+    """Compare records and group offsets up to a new restore point."""
+    originals, mirrors = [each for each, _ in pairs], [each for _, each in pairs]
+    async with StoredPoints(destination, link) as stored:
+        await stored.read()
+        began_s = source.clock.monotonic()
+        try:
+            await stored.wait_for_source(source, originals, mirrors, MAX_LAG_S)
+            report.lag_ms = _ms_since(source, began_s)
+        except MirrorOperationError as error:
+            report.findings.append(error.message)
+        report.findings += await comparison.group_problems(destination, mirrors, stored)
+    partitions = plans.partitions_in(mirrors)
+
+    async def matches(each: TopicPartition) -> bool | None:
+        mirror = partitions[each]
+        point = plans.point_to_keep(stored.state.point_of(mirror), mirror, each.partition)
+        return (
+            None
+            if point is None
+            else await comparison.has_same_records(source, destination, mirror, each, point)
+        )
+
+    results = await for_each(source, partitions, matches, at_once=4)
+    report.compared_partitions = sum(each is not None for each in results.values())
+    for outcome, problem in ((None, "there is no restore point for"), (False, "the records differ in")):
+        if found := [each for each, result in results.items() if result is outcome]:
+            report.findings.append(f"{problem} {listed(found)}")
+
+
+class _Rehearsal:
+    """Takes a scratch topic through a failover, a failback and a switchover.
+
+    Transaction number N writes N to both partitions, and commits N + 1 as the scratch group's offset.
+    """
+
+    def __init__(
+        self, config: LinkConfig, source: Client, destination: Client, report: DrillReport, progress: Progress
+    ) -> None:
+        self._name = DRILL_PREFIX + config.name
+        """The name of the scratch topic, group and transactional id."""
+        self._config = LinkConfig(
+            name=f"{config.name[:94]}-drill",
+            source=config.source,
+            destination=config.destination,
+            topics=(self._name,),
+            groups=(self._name,),
+        )
+        self._source = source
+        self._destination = destination
+        self._report = report
+        self._progress = progress
+
+    async def run(self) -> None:
+        await self._clean_up()
+        try:
+            await admin_of(self._source).create_topic(self._name, partitions=_PARTITIONS)
+            await self._fail_back(await self._fail_over())
+        except MirrorOperationError as error:
+            self._report.findings.append(f"the rehearsal failed: {error.message}")
+        await self._clean_up()
+
+    async def _fail_over(self) -> list[int]:
+        """Stop the link while transactions are being committed, fail over, and return the surviving ones."""
+        self._progress(f"mirroring the scratch topic {self._name}")
+        await self._commit(self._source, range(3))
+        async with self._running_link(self._config, self._source, self._destination):
+            await self._commit(self._source, range(3, 6))
+        await self._commit(self._source, range(6, 8))
+        self._progress("failing over")
+        began_s = self._source.clock.monotonic()
+        await failover(self._destination, self._config.name)
+        self._report.failover_ms = _ms_since(self._source, began_s)
+        offsets = (await admin_of(self._destination).list_group_offsets([self._name])).values_or_raise()
+        kept = list(range(max(3, offsets[self._name][TopicPartition(self._name, 0)].offset)))
+        await self._expect("after the failover", self._destination, self._name, kept)
+        return kept
+
+    async def _fail_back(self, kept: list[int]) -> None:
+        await self._commit(self._destination, range(8, 10))
+        self._progress("failing back")
+        began_s = self._source.clock.monotonic()
+        await failback(self._config, self._source, self._destination)
+        self._report.failback_ms = _ms_since(self._source, began_s)
+        lost = list(range(len(kept), 8))
+        await self._expect("after the failback", self._source, diverged_topic(self._name), lost)
+        self._progress("switching back")
+        reverse = self._config.reversed()
+        async with self._running_link(reverse, self._destination, self._source):
+            moved = await switchover(reverse, self._destination, self._source)
+        self._report.switchover_pause_ms = moved.pause_ms
+        await self._commit(self._source, [10])
+        await self._expect("after the switchover", self._source, self._name, [*kept, 8, 9, 10])
+
+    @asynccontextmanager
+    async def _running_link(
+        self, config: LinkConfig, source: Client, destination: Client
+    ) -> AsyncIterator[None]:
+        """Run the scratch link, and enter the block once it has stored everything that the source has."""
+        await ensure_state_topic(destination, config.name)
+        async with aclosing(ClusterSource(source, config)) as reading:
+            running = start_task(Link(config, reading, destination).run())
+            catching_up = start_task(self._catch_up(config.name, source, destination))
+            try:
+                done, _ = await asyncio.wait((running, catching_up), return_when=asyncio.FIRST_COMPLETED)
+                for task in done:
+                    task.result()
+                yield
+            finally:
+                await cancel_and_wait(running, catching_up)
+
+    async def _catch_up(self, link: str, source: Client, destination: Client) -> None:
+        deadline_s = source.clock.monotonic() + _START_S
+        while not (mirrors := list((await topics_of_link(destination, link)).values())):
+            if source.clock.monotonic() > deadline_s:
+                raise MirrorOperationError(f"the scratch link did not create a mirror within {_START_S:g} s")
+            await source.clock.sleep(4 * POLL_S)
+        async with StoredPoints(destination, link) as stored:
+            await stored.wait_for_source(source, mirrors, mirrors, _START_S)
+
+    async def _commit(self, client: Client, numbers: Sequence[int]) -> None:
+        async with (
+            Producer(client, transactional_id=self._name) as producer,
+            Consumer(client, group=self._name) as consumer,
+        ):
+            await consumer.assign({(self._name, 0): "earliest"})
+            for number in numbers:
+                async with producer.transaction() as transaction:
+                    for partition in range(_PARTITIONS):
+                        await transaction.send(self._name, b"%d" % number, partition=partition)
+                    transaction.commit_offsets(consumer, {(self._name, 0): number + 1})
+
+    async def _expect(self, when: str, client: Client, topic: str, numbers: list[int]) -> None:
+        """Raise MirrorOperationError unless every partition has exactly these transactions."""
+        found: list[list[int]] = [[] for _ in range(_PARTITIONS)]
+        async with Consumer(client) as consumer:
+            partitions = await consumer.partitions_for(topic)
+            await consumer.assign(dict.fromkeys(partitions, "earliest"))
+            async for record in consumer.records(until=await consumer.end_offsets(partitions)):
+                found[record.partition].append(int(record.value or b"-1"))
+        if found != [numbers] * _PARTITIONS:
+            raise MirrorOperationError(f"{when}, {topic} has the transactions {found} instead of {numbers}")
+
+    async def _clean_up(self) -> None:
+        """Delete what this drill, or an interrupted one, has created in the two clusters."""
+        state = state_name(self._config.name)
+        names = (self._name, diverged_topic(self._name), state)
+        for client in (self._source, self._destination):
+            admin = admin_of(client)
+            for topic in (each.name for each in await admin.list_topics() if each.name in names):
+                with suppress(UnknownTopicError):
+                    await admin.delete_topic(topic)
+            for error in (await admin.delete_groups([self._name, state])).failed.values():
+                if not isinstance(error, UnknownGroupError | GroupNotEmptyError):
+                    raise error
+            await client.metadata.refresh(at_once=True)
+
+
+def _ms_since(client: Client, began_s: float) -> int:
+    return round((client.clock.monotonic() - began_s) * 1_000)

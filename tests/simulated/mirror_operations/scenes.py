@@ -1,0 +1,48 @@
+"""Situations that the tests of several mirror operations start from."""
+
+from unittest.mock import patch
+
+from streamkeep.mirror.cluster_source import ClusterSource
+from streamkeep.mirror.operations.failover import failover
+from streamkeep_common.errors import RestorePointUnavailableError
+
+
+def fail_over(config, _source, destination, **options):
+    return failover(destination, config.name, **options)
+
+
+async def mirrored(regions, topic="t", **settings):
+    """Mirror a topic of two partitions with one transaction, and return the link's config and the link."""
+    await regions.east.admin.create_topic(topic, partitions=2, settings=settings)
+    await regions.east.commit(topic, b"old", offset=1)
+    config = regions.config(topic, name=f"dr-{topic}")
+    return config, await regions.run_link(config)
+
+
+async def disaster(regions, topic="t"):
+    """Leave a mirror with records beyond its restore point, and a source with records beyond the mirror.
+
+    After the point, `early` begins a transaction, `plain` is written without one, and the transaction commits
+    in partition 0. `late` follows. Only the source gets `lost`. The transaction `open` never commits.
+    """
+    east = regions.east
+    config, link = await mirrored(regions, topic)
+    transaction = await (await east.producer(f"{topic}-slow")).begin_transaction()
+    await (await transaction.send(topic, b"early", partition=0))
+    abandoned = await (await east.producer(f"{topic}-open")).begin_transaction()
+    await (await abandoned.send(topic, b"open", partition=1))
+    await regions.caught_up(config)
+    with patch.object(ClusterSource, "take_point", side_effect=RestorePointUnavailableError("not now")):
+        await east.write(topic, [b"plain"])
+        await transaction.commit()
+        await east.commit(topic, b"late", offset=2)
+        await regions.sleep(0.3)
+        await regions.stop_link(link)
+    await east.write(topic, [b"lost"])
+    await abandoned.abort()
+    return config
+
+
+AFTER_FAILOVER = [[b"old", b"plain"], [b"old"]]
+CUT_FROM_MIRROR = [[b"early", b"late"], [b"late"]]
+CUT_FROM_SOURCE = [[b"early", b"late", b"lost"], [b"late"]]

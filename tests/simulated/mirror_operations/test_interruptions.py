@@ -1,0 +1,109 @@
+"""Every operation can be killed after any request that changes a cluster, and then be run again.
+
+Between two such requests an operation only reads, so a kill there has the same effect as the earlier kill.
+"""
+
+import asyncio
+import itertools
+
+from streamkeep.mirror.operations.failback import failback
+from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
+from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
+from streamkeep_common import methods
+from tests.sim.regions import in_two_regions
+from tests.simulated.mirror_operations.scenes import (
+    AFTER_FAILOVER,
+    CUT_FROM_MIRROR,
+    CUT_FROM_SOURCE,
+    disaster,
+    fail_over,
+    mirrored,
+)
+
+CHANGES = (
+    methods.ALTER_MIRRORS,
+    methods.MIRROR_APPEND,
+    methods.CREATE_TOPICS,
+    methods.DELETE_TOPICS,
+    methods.PRODUCE,
+    methods.COMMIT_OFFSETS,
+    methods.INIT_TRANSACTIONS,
+    methods.END_TRANSACTION,
+    methods.ABORT_TRANSACTION,
+)
+
+
+async def run_and_kill(regions, operation, config, changes):
+    """Kill an operation once this many of its changes are on their way. Returns False if it finishes
+    first."""
+    sent, killed, fabric = itertools.count(1), asyncio.Event(), regions.simulation.fabric
+    machine, task = regions.start("victim", config, operation)
+
+    def kill():
+        machine.kill()
+        killed.set()
+
+    def tap(source, _target, _data):
+        if source == "victim" and next(sent) == changes:
+            machine.process.pause()
+            fabric.later(0.05, kill)
+
+    fabric.taps = dict.fromkeys((each.path for each in CHANGES), tap)
+    waiting = asyncio.create_task(killed.wait())
+    await asyncio.wait([task, waiting], return_when=asyncio.FIRST_COMPLETED)
+    fabric.taps = {}
+    waiting.cancel()
+    if task.done():
+        task.result()
+    return killed.is_set()
+
+
+@in_two_regions
+async def test_failover_and_failback_end_the_same_wherever_they_are_killed(regions):
+    east, west = regions.east, regions.west
+    for changes in itertools.count(1):
+        topic = f"t{changes}"
+        config = await disaster(regions, topic)
+        was_killed = await run_and_kill(regions, fail_over, config, changes)
+        await regions.operate(fail_over, config)
+        assert (await west.values(topic), await west.offset(topic)) == (AFTER_FAILOVER, 1)
+        assert await west.values(f"{topic}.diverged") == CUT_FROM_MIRROR
+        await west.write(topic, [b"new"])
+        assert (await west.records(topic))[0][-1].offset == 4 + DEFAULT_SKIP
+        was_killed |= await run_and_kill(regions, failback, config, changes)
+        await regions.operate(failback, config)
+        assert await east.values(f"{topic}.diverged") == CUT_FROM_SOURCE
+        link = await regions.run_link(config.reversed())
+        assert await east.values(topic) == await west.values(topic)
+        await regions.stop_link(link)
+        if not was_killed:
+            break
+    assert changes > 8
+
+
+@in_two_regions
+async def test_a_killed_switchover_can_be_finished_or_cancelled(regions):
+    east, west = regions.east, regions.west
+    for changes in itertools.count(1):
+        topic = f"t{changes}"
+        config, link = await mirrored(regions, topic)
+        was_killed = await run_and_kill(regions, switchover, config, changes)
+        if await west.state(topic) != "writable":
+            await run_and_kill(regions, cancel_switchover, config, 1)
+            await regions.operate(cancel_switchover, config)
+            await east.commit(topic, b"more", offset=3)
+            assert await run_and_kill(regions, switchover, config, changes)
+        elif await east.state(topic) == "frozen":
+            try:
+                await regions.operate(cancel_switchover, config)
+            except MirrorOperationError as error:
+                assert "too late" in error.message
+        assert [await east.state(topic), await west.state(topic)].count("writable") <= 1
+        await regions.operate(switchover, config)
+        assert (await east.state(topic), await west.state(topic)) == ("mirror", "writable")
+        assert await west.values(topic) == await east.values(topic)
+        assert await west.offset(topic) == await east.offset(topic)
+        await regions.stop_link(link)
+        if not was_killed:
+            break
+    assert changes > 8
