@@ -23,6 +23,7 @@ from streamkeep.admin.replicas import VerifiedPartition
 from streamkeep.admin.transactions import OpenTransaction
 from streamkeep.serializers.protobuf import ProtobufSerializer
 from streamkeep.serializers.pydantic import PydanticSerializer
+from streamkeep.serializers.registry import RegistrySerializer
 
 DOCUMENT = ROOT / "docs/reference/sdk.md"
 WIDTH = 90
@@ -224,6 +225,7 @@ def _serializers() -> Iterator[str]:
     for cls in (ProtobufSerializer, PydanticSerializer):
         yield f"| `{cls.__module__}.{cls.__name__}` | {_first_line(cls)} |"
     yield ""
+    yield class_section(RegistrySerializer)
 
 
 def _errors() -> Iterator[str]:

@@ -27,6 +27,14 @@ SECURITY_OPTIONS = {
     "token_file": "The file with a bearer token; STREAMKEEP_TOKEN may hold one instead.",
 }
 """The TLS and credential options, with their help texts. A context can store each of them."""
+REGISTRY_OPTIONS = {
+    "schema_registry": "A schema registry, through which consume, sql and the console decode records.",
+    "schema_registry_user": "Log in to the registry as this user.",
+    "schema_registry_password_file": "The file with that user's password.",
+    "schema_registry_token_file": "The file with a bearer token for the registry.",
+    "schema_registry_ca_file": "CA certificates to trust for the registry instead of the system's.",
+}
+"""The options of a context's schema registry, with their help texts."""
 
 _HEADER = re.compile(r"\s*\[\s*contexts\s*\.\s*(?:\"([^\"]*)\"|'([^']*)'|([A-Za-z0-9_-]+))\s*\]")
 _INTRODUCTION = "# Clusters that streamctl knows by name; `streamctl context` writes this file.\n"
@@ -41,6 +49,8 @@ class Context:
     danger: bool = False
     security: Mapping[str, str] = field(default_factory=dict)
     """Values of SECURITY_OPTIONS."""
+    registry: Mapping[str, str] = field(default_factory=dict)
+    """Values of REGISTRY_OPTIONS."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +133,7 @@ def encode(contexts: Contexts) -> str:
         lines += ["danger = true"] if context.danger else []
         lines += [
             f"{name} = {value if name == 'tls' else _quoted(value)}"
-            for name, value in context.security.items()
+            for name, value in (*context.security.items(), *context.registry.items())
         ]
     return "\n".join(lines) + "\n"
 
@@ -159,7 +169,11 @@ def _decoded(data: Mapping[str, Any]) -> Contexts:
         if not isinstance(fields.get("danger", False), bool):
             raise ValueError(f"`danger` of context '{name}' is neither true nor false")
         by_name[name] = Context(
-            name, fields["bootstrap"], fields.get("danger", False), _security(name, fields)
+            name,
+            fields["bootstrap"],
+            fields.get("danger", False),
+            _security(name, fields),
+            _registry(name, fields),
         )
     chosen = [data.get(key, "") for key in ("current", "previous")]
     if not all(isinstance(name, str) for name in chosen):
@@ -182,11 +196,19 @@ def _security(context: str, fields: Mapping[str, Any]) -> dict[str, str]:
     return {name: "true" if value is True else value for name, value in given.items()}
 
 
+def _registry(context: str, fields: Mapping[str, Any]) -> dict[str, str]:
+    given = {name: fields[name] for name in REGISTRY_OPTIONS if name in fields}
+    for name, value in given.items():
+        if not isinstance(value, str):
+            raise ValueError(f"`{name}` of context '{context}' is not a string")
+    return given
+
+
 def _misspelt(data: Mapping[str, Any], contexts: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
     tables: list[tuple[str, Mapping[str, Any], Sequence[str]]]
     tables = [("", data, ("current", "previous", "contexts"))]
     tables += [
-        (f" of context '{name}'", fields, ("bootstrap", "danger", *SECURITY_OPTIONS))
+        (f" of context '{name}'", fields, ("bootstrap", "danger", *SECURITY_OPTIONS, *REGISTRY_OPTIONS))
         for name, fields in contexts.items()
     ]
     for where, fields, known in tables:

@@ -502,6 +502,7 @@ SHAPES: Mapping[str, Shape] = {
         "danger": "flag",
         "said_by": "text",
         "security": {"<option>": "text"},
+        "schema_registry": "text?",
         "file": "text",
     },
     **ACCESS_SHAPES,

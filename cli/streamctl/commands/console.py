@@ -141,6 +141,7 @@ def _options(
             port,
             read_only=target.is_dangerous if read_only is None else read_only,
             sql=(_has_sql() and not flags["login"]) if sql is None else sql,
+            registry=target.registry,
             **flags,
         )
 

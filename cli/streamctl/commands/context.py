@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Callable, Mapping
 from dataclasses import replace
+from pathlib import Path
 
 import click
 
-from streamctl.context_file import Context, Contexts, changing, config_path, read_contexts
+from streamctl.context_file import REGISTRY_OPTIONS, Context, Contexts, changing, config_path, read_contexts
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import (
     Invocation,
@@ -72,6 +74,28 @@ def _refuse_bootstrap(context: click.Context, _parameter: click.Parameter, value
         )
 
 
+def _registry_options(command: Callable[..., None]) -> Callable[..., None]:
+    for name, text in reversed(REGISTRY_OPTIONS.items()):
+        metavar = {"registry": "URL", "user": "NAME", "file": "FILE"}[name.rpartition("_")[2]]
+        command = click.option(f"--{name.replace('_', '-')}", metavar=metavar, help=text)(command)
+    return command
+
+
+def _registry_to_store(flags: Mapping[str, str | None]) -> dict[str, str]:
+    """Validate the schema registry options, and make their paths absolute."""
+    from streamctl.contexts.schema_registry import json_view
+
+    given = {
+        name: str(Path(value).absolute()) if name.endswith("_file") else value
+        for name in REGISTRY_OPTIONS
+        if (value := flags[name]) is not None
+    }
+    if given and "schema_registry" not in given:
+        raise click.UsageError("the schema registry's options need --schema-registry")
+    json_view(given)
+    return given
+
+
 @context.command()
 @_new_name
 @click.argument("bootstrap", metavar="HOST:PORT,...")
@@ -89,6 +113,7 @@ def _refuse_bootstrap(context: click.Context, _parameter: click.Parameter, value
 )
 @click.option("--use", "is_used", is_flag=True, help="Make it the current context.")
 @click.option("--replace", "is_replaced", is_flag=True, help="Replace an existing context of the same name.")
+@_registry_options
 @security_options
 @local_options
 @pass_invocation
@@ -101,6 +126,7 @@ def add(
     danger: bool,
     is_used: bool,
     is_replaced: bool,
+    **registry: str | None,
 ) -> None:
     """Add a named cluster, given its coordinators' addresses. The cluster is not contacted.
 
@@ -115,7 +141,7 @@ def add(
     from streamctl.contexts.security import to_store
 
     _check(name, bootstrap)
-    added = Context(name, bootstrap, danger, to_store(invocation.security))
+    added = Context(name, bootstrap, danger, to_store(invocation.security), _registry_to_store(registry))
     with changing(config_path()) as change:
         known = change.contexts
         if name in known.by_name and not is_replaced:
@@ -212,9 +238,12 @@ def show(invocation: Invocation, /, *, name: str | None) -> None:
         "danger": target.is_dangerous,
         "said_by": target.source,
         "security": dict(target.security),
+        "schema_registry": target.registry.get("schema_registry"),
         "file": str(config_path()),
     }
     row = (named, target.bootstrap, "danger" if target.is_dangerous else None, target.source)
     emit(invocation, data, Table(("CONTEXT", "BOOTSTRAP", "DANGER", "SELECTED BY"), [row]))
     if target.security and not invocation.is_data:
         note(f"With TLS: {', '.join(map('='.join, target.security.items()))}.")
+    if target.registry and not invocation.is_data:
+        note(f"With a schema registry: {', '.join(map('='.join, target.registry.items()))}.")

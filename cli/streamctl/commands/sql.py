@@ -96,6 +96,7 @@ def _query(
     import tempfile
 
     from streamctl.connection import ask
+    from streamctl.contexts.schema_registry import json_view
     from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
     from streamctl.ui.interrupts import run
@@ -107,6 +108,8 @@ def _query(
     from streamctl.sql.session import Options, Session
 
     security = security_of(invocation)
+    if registry := find_target(invocation).registry:
+        table_options["value_serializer"] = json_view(registry)
     with (
         showing_sdk_warnings(is_debug=invocation.debug),
         tempfile.TemporaryDirectory(prefix="streamctl-sql-") as folder,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -33,6 +34,8 @@ class ConsoleOptions:
     sql: bool = True
     https_certificate_file: Path | None = None
     https_key_file: Path | None = None
+    registry: Mapping[str, str] = field(default_factory=dict)
+    """The options of the schema registry through which records are decoded, if there is one."""
 
     def __post_init__(self) -> None:
         public = urlsplit(origin_of(self.public_url)) if self.public_url else None

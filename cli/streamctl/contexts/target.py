@@ -39,6 +39,11 @@ class Target(NamedTuple):
     def is_dangerous(self) -> bool:
         return self.context is not None and self.context.danger
 
+    @property
+    def registry(self) -> Mapping[str, str]:
+        """The options of the context's schema registry, if it has one."""
+        return {} if self.context is None else self.context.registry
+
 
 def find_target(invocation: Invocation) -> Target:
     """Return the selected cluster. Raises UsageError if both --bootstrap and --context are given, and

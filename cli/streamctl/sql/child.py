@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from streamctl.contexts.schema_registry import json_view
 from streamctl.errors import CommandError, ExitCode, as_command_error
 from streamctl.sql.restricted import MAX_RESULT_BYTES, Failure, Progress, QueryResult, Request
 from streamctl.text import counted, size_text
@@ -64,9 +65,9 @@ class Query:
         )
         with Admin(client, request_timeout_ms=_REQUEST_TIMEOUT_MS) as admin:
             topics = [topic.name for topic in admin.list_topics()]
-        options = Options(
-            request.spill_folder, request.memory_bytes, {"on_error": request.on_error}, is_restricted=True
-        )
+        view = json_view(request.registry) if request.registry else None
+        table_options = {"on_error": request.on_error, "value_serializer": view}
+        options = Options(request.spill_folder, request.memory_bytes, table_options, is_restricted=True)
         self._session = Session(client, topics, options)
         result = next(self._session.run(request.sql))
         rows: list[list[str | None]] = []

@@ -36,6 +36,7 @@ class Request(msgspec.Struct, frozen=True):
     max_rows: int
     memory_bytes: int
     on_error: Literal["raise", "null"] = "raise"
+    registry: dict[str, str] = {}
 
 
 class Progress(msgspec.Struct, frozen=True, tag=True):
@@ -74,17 +75,20 @@ async def run_query(
     memory_bytes: int = 512 * MIB,
     on_error: Literal["raise", "null"] = "raise",
     on_progress: Callable[[int], None] | None = None,
+    registry: Mapping[str, str] | None = None,
 ) -> QueryResult:
     """Run one SELECT, DESCRIBE or SUMMARIZE. Cancelling the call kills the child. Raises CommandError.
 
     `security` has the options of `ClientSecurity.from_options`. `memory_bytes` is DuckDB's limit, beyond
     which it spills to disk. `on_error` is that of `TopicTable`. `on_progress` receives the number of records
-    read so far.
+    read so far. `registry` has the options of a schema registry that decodes values.
     """
     if len(sql) > MAX_QUERY_CHARACTERS:
         raise CommandError(f"the query has more than {MAX_QUERY_CHARACTERS:,} characters", ExitCode.USAGE)
     with tempfile.TemporaryDirectory(prefix="streamctl-sql-") as folder:
-        request = Request(sql, bootstrap, dict(security), folder, max_rows, memory_bytes, on_error)
+        request = Request(
+            sql, bootstrap, dict(security), folder, max_rows, memory_bytes, on_error, dict(registry or {})
+        )
         try:
             message = msgspec.json.encode(request)
         except UnicodeEncodeError:

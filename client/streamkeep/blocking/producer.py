@@ -156,6 +156,8 @@ class Producer(Handle, Generic[K, V]):
     def start(self) -> None:
         """Start the producer, like `streamkeep.Producer.start`. Raises ClosedError after `close`."""
         self._call(self._pump.start)
+        if self._encoder.unprepared:
+            self._call(self._encoder.prepare)
         self._is_started = True
 
     def close(self, *, timeout_ms: int | None = None) -> None:

@@ -5,11 +5,11 @@ Pure. It reports which record cannot be decoded, and leaves positions to the cal
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal
 
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.serializers import BYTES, Serializer
+from streamkeep.serializers import BYTES, FetchesSchemas, SchemaRegistryError, Serializer
 from streamkeep_common.errors import RecordDecodeError
 
 Column = Sequence[bytes | None]
@@ -34,9 +34,41 @@ class _Decoder:
         try:
             for data in column:
                 values.append(None if data is None else decode(data))  # noqa: PERF401 - see its length below
-        except Exception as error:  # Any error must be tied to its record so that the caller can skip it.
+        except SchemaRegistryError:  # The record is not at fault, so it must not be skipped.
+            raise
+        except Exception as error:  # Other errors are tied to their record, so that it can be skipped.
             return values, error
         return values, None
+
+
+class SchemaGate:
+    """Tells a consumer whether its serializers have the schemas for a batch, so that it can hold it back."""
+
+    def __init__(self) -> None:
+        self._serializers: list[tuple[str | None, Literal["key", "value"], FetchesSchemas]] = []
+
+    def add(self, key_serializer: object, value_serializer: object, *, topic: str | None = None) -> None:
+        """Add the serializers of a topic or of all topics. Those that use no registry are ignored."""
+        if isinstance(key_serializer, FetchesSchemas):
+            self._serializers.append((topic, "key", key_serializer))
+        if isinstance(value_serializer, FetchesSchemas):
+            self._serializers.append((topic, "value", value_serializer))
+
+    def is_ready(self, batch: ConsumedBatch) -> bool:
+        """Return whether the batch can be decoded without calling a schema registry."""
+        if not self._serializers or batch.finished:
+            return True
+        return all(serializer.can_decode(column) for serializer, column in self._columns(batch))
+
+    async def prepare(self, batch: ConsumedBatch) -> None:
+        """Work on fetching the batch's schemas, and return soon. Raises SchemaRegistryError if refused."""
+        for serializer, column in self._columns(batch):
+            await serializer.prepare(column)
+
+    def _columns(self, batch: ConsumedBatch) -> Iterator[tuple[FetchesSchemas, Column]]:
+        for topic, field, serializer in self._serializers:
+            if topic in (None, batch.topic):
+                yield serializer, batch.values if field == "value" else batch.keys or ()
 
 
 class BatchDecoder:
@@ -45,6 +77,8 @@ class BatchDecoder:
     def __init__(self, key_serializer: Serializer[Any], value_serializer: Serializer[Any]) -> None:
         self._key = _Decoder("key", key_serializer)
         self._value = _Decoder("value", value_serializer)
+        self.schemas = SchemaGate()
+        self.schemas.add(key_serializer, value_serializer)
 
     def decode(
         self, batch: ConsumedBatch[bytes, bytes]

@@ -135,6 +135,7 @@ class Member:
         self._timeout_s = self._client.request_timeout_s if timeout_ms is None else timeout_ms / 1_000
         keys, values = arguments["key_serializer"], arguments["value_serializer"]
         self._decoder = BatchDecoder(keys, values)
+        self.schemas = self._decoder.schemas
         self._interceptors = tuple(arguments["interceptors"])
         self._is_raw = keys is BYTES and values is BYTES and not self._interceptors
         """Batches need no decoding or interception."""
@@ -654,7 +655,7 @@ class Member:
         """
         for _ in range(count):
             try:
-                batch = self._running().take()
+                batch = self._take_decodable()
             except StreamkeepError:
                 return
             if batch is None:
@@ -685,7 +686,7 @@ class Member:
         return self.group is None or await self.group.admit(on_notice or self.run_hook, deadline_s)
 
     async def _take(self) -> ConsumedBatch | None:
-        """Return a fetched batch, or None if there is none.
+        """Return a fetched batch, or None if there is none or its schemas had to be fetched first.
 
         This yields to the event loop periodically, even if batches are always ready. It also yields before
         raising a partition's error, so that a caller that catches the error and reads again cannot starve
@@ -700,10 +701,23 @@ class Member:
             fetcher = self._running()  # The consumer may have been closed meanwhile.
             self._begin_turn()
         try:
-            return fetcher.take()
+            batch = fetcher.take()
         except StreamkeepError:
             await asyncio.sleep(0)
             raise
+        if batch is None or self.schemas.is_ready(batch):
+            return batch
+        self.put_back(batch)  # It waits in the fetch buffer, where a seek or a rebalance can discard it.
+        await self.schemas.prepare(batch)
+        return None
+
+    def _take_decodable(self) -> ConsumedBatch | None:
+        """Return a fetched batch, or None if there is none or the next one needs a schema to be fetched."""
+        batch = self._running().take()
+        if batch is None or self.schemas.is_ready(batch):
+            return batch
+        self.put_back(batch)
+        return None
 
     def _begin_turn(self) -> None:
         self._turn_began_s = self._client.clock.monotonic()
@@ -750,7 +764,7 @@ class Member:
         """
         while room > 0:
             try:
-                taken = self._running().take()
+                taken = self._take_decodable()
                 if taken is None:
                     return
                 taken = self.truncate(taken, room)

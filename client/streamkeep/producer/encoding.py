@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any, Literal
 
 from streamkeep.producer.record import ProducerRecord
-from streamkeep.serializers import BYTES, Serializer
+from streamkeep.serializers import BYTES, FetchesSchemas, SchemaRegistryError, Serializer
 from streamkeep.user_values import partition_number
 from streamkeep_common.errors import RecordEncodeError
 
@@ -21,6 +21,14 @@ class RecordEncoder:
 
     def __init__(self, key_serializer: Serializer[Any], value_serializer: Serializer[Any]) -> None:
         self._serializers: dict[Field, Serializer[Any]] = {"key": key_serializer, "value": value_serializer}
+        self.unprepared = [each for each in self._serializers.values() if isinstance(each, FetchesSchemas)]
+        """The serializers that have yet to get their schema from a registry."""
+
+    async def prepare(self) -> None:
+        """Have the serializers register or fetch their schemas. Raises SchemaRegistryError."""
+        for each in self.unprepared:
+            await each.prepare_to_encode()
+        self.unprepared = []
 
     def record(self, record: ProducerRecord[Any, Any], index: int = 0) -> ProducerRecord[bytes, bytes]:
         """Encode a record. `index` is its position in the call, for error reports."""
@@ -50,6 +58,8 @@ class RecordEncoder:
         try:
             for item in column:
                 encoded.append(None if item is None else _bytes(encode(item)))  # noqa: PERF401 - see below
+        except SchemaRegistryError:
+            raise
         except Exception as error:
             index = first_index + len(encoded)
             reason = (str(error) or type(error).__name__).splitlines()[0]

@@ -242,7 +242,7 @@ class Producer(Generic[K, V]):
         try:
             await self.start()
         except BaseException:
-            if self._options.transactional_id:  # It has connections, and `__aexit__` will not run.
+            if self._options.transactional_id or self._encoder.unprepared:  # `__aexit__` will not run.
                 await self.close()
             raise
         return self
@@ -265,7 +265,8 @@ class Producer(Generic[K, V]):
         """Start the producer. Connections are opened when needed. Raises ClosedError after `close`.
 
         With a `transactional_id`, this also fences the previous producer with that id and waits until its
-        transaction has ended. Raises UnsupportedFeatureError below feature level 5.
+        transaction has ended. Raises UnsupportedFeatureError below feature level 5. A `RegistrySerializer`
+        registers its schema now, and may raise SchemaRegistryError.
         """
         if self._closed:
             raise ClosedError("the producer is closed")
@@ -278,6 +279,7 @@ class Producer(Generic[K, V]):
         if self._session is not None:
             async with self._beginning:
                 await self._session.initialize()
+        await self._encoder.prepare()
 
     async def close(self, *, timeout_ms: int | None = None) -> None:
         """Deliver the buffered records, then release all resources.

@@ -24,6 +24,7 @@ from streamkeep.queues.leases import decode_jobs, leased_records, make_jobs
 from streamkeep.queues.letters import Cause, LetterWriter, error_message, is_truncated_letter
 from streamkeep.queues.options import QueueOptions
 from streamkeep.queues.settlements import Outcome, Settlements, ranges_of
+from streamkeep.serializers import SchemaRegistryError
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
@@ -97,6 +98,8 @@ class QueueMember:
         self._held: dict[AnyJob, None] = {}
         self._unstarted: deque[AnyJob] = deque()
         self._letters: dict[AnyJob, asyncio.Task[None]] = {}
+        self._undecoded: dict[asyncio.Task[None], list[AnyJob]] = {}
+        """The jobs whose schemas are being fetched, by the task that waits for them."""
         self._letter_errors: dict[AnyJob, Exception] = {}
         self._idle: deque[asyncio.Future[None]] = deque()
         self._changed = asyncio.Event()
@@ -129,6 +132,9 @@ class QueueMember:
         """Take no more jobs, and release those that have not started."""
         self.stopped.set()
         self.ask_for(0)
+        for jobs in self._undecoded.values():
+            for job in jobs:
+                self.release(job)
         self._wake_idle(len(self._idle))
 
     async def flush(self, timeout_s: float) -> None:
@@ -167,7 +173,7 @@ class QueueMember:
                 )
                 _logger.warning(message, self.queue)
         finally:
-            await cancel_and_wait(self._maintaining, *self._letters.values())
+            await cancel_and_wait(self._maintaining, *self._letters.values(), *self._undecoded)
             await self._session.stop()
             self.on_lost([], LeaseLostError("the consumer is closed"))
             await self._writer.close()
@@ -447,11 +453,39 @@ class QueueMember:
             )
             self._hold(make_jobs(self.job_type, lease, raw), "losses", lost)
             return
+        if self._decoder.schemas.is_ready(raw):
+            self._accept(lease)
+            return
+        placeholders = make_jobs(self.job_type, lease, raw)
+        self._held.update(dict.fromkeys(placeholders))
+        task = start_task(self._accept_when_decodable(lease, placeholders))
+        self._undecoded[task] = placeholders
+        task.add_done_callback(self._undecoded.pop)
+
+    async def _accept_when_decodable(self, lease: Lease, placeholders: list[AnyJob]) -> None:
+        """Keep a lease until its schemas are fetched. `placeholders` are its jobs, held but undecoded."""
+        schemas = self._decoder.schemas
+        try:
+            while placeholders[0] in self._held and not self.stopped.is_set():
+                if schemas.is_ready(lease.raw):
+                    for job in placeholders:
+                        del self._held[job]
+                    self._accept(lease)
+                    self.on_session()
+                    return
+                await schemas.prepare(lease.raw)
+        except SchemaRegistryError as error:
+            self.on_failure(error)
+        for job in placeholders:
+            self.release(job)
+
+    def _accept(self, lease: Lease) -> None:
+        """Decode a lease's records, and queue the jobs for the handlers."""
         for jobs, undecodable in decode_jobs(self.job_type, lease, self._decoder):
             if undecodable is not None:
                 self._hold(jobs, "undecodable", undecodable)
                 continue
-            if partition == DEAD_LETTERS:
+            if lease.partition == DEAD_LETTERS:
                 truncated = Reject("this dead letter holds only an excerpt of its record")
                 self._hold(list(filter(is_truncated_letter, jobs)), "rejected", truncated)
                 jobs[:] = [job for job in jobs if job._status == "leased"]

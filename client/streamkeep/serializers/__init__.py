@@ -2,16 +2,19 @@
 
     async with Producer("localhost:7101", key_serializer=STR, value_serializer=JSON) as producer: ...
 
-`streamkeep.serializers.protobuf` and `streamkeep.serializers.pydantic` handle message and model classes. A
-serializer never sees None: a missing key and a tombstone stay None, whatever the topic's types are.
+`streamkeep.serializers.protobuf` and `streamkeep.serializers.pydantic` handle message and model classes, and
+`streamkeep.serializers.registry` uses a schema registry. A serializer never sees None: a missing key and a
+tombstone stay None, whatever the topic's types are.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import cache
 from operator import index
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, runtime_checkable
+
+from streamkeep_common.errors import StreamkeepError, UnavailableError
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar as DefaultTypeVar
@@ -41,6 +44,35 @@ class Serializer(Protocol[T]):
 
     def decode(self, data: bytes) -> T:
         """Deserialize a value. Raises ValueError for bytes that `encode` could not have produced."""
+
+
+@runtime_checkable
+class FetchesSchemas(Protocol):
+    """The optional methods of a serializer that needs schemas from a registry.
+
+    Clients call them so that `encode` and `decode`, which run on the event loop, never wait for the network.
+    """
+
+    def can_decode(self, values: Iterable[bytes | None]) -> bool:
+        """Return whether `decode` can handle these keys or values without calling the registry."""
+
+    async def prepare(self, values: Iterable[bytes | None]) -> None:
+        """Work on fetching their schemas, and return soon. It is repeated until `can_decode` is true."""
+
+    async def prepare_to_encode(self) -> None:
+        """Register or fetch the schema that `encode` writes with, unless that has been done."""
+
+
+class SchemaRegistryError(StreamkeepError):
+    """A schema registry refused a request or sent an unusable schema. No record is skipped because of it."""
+
+    advice = "Check the schema registry's URL and credentials."
+
+
+class SchemaRegistryUnavailableError(SchemaRegistryError, UnavailableError):
+    """A schema registry could not be reached, or kept failing, until the timeout."""
+
+    advice = "Check that the schema registry is running, and try again."
 
 
 class BytesSerializer:

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias, TypeVar, get_args, get_origin
 import msgspec
 import msgspec.inspect
 
-from streamkeep.serializers import BYTES, STR, Serializer
+from streamkeep.serializers import BYTES, STR, SchemaRegistryUnavailableError, Serializer
 from streamkeep.streams.exact import PREFIX, ExactForm, identical
 from streamkeep.streams.json_types import JSON_ERRORS, encode_json, is_model, is_supported, json_decoder
 from streamkeep.streams.keys import KeyVariants, canonical_json, encode_sorted
@@ -45,6 +45,8 @@ class Codec:
     decode_json: Callable[[bytes], Any] | None = None
     variants: KeyVariants | None = None
     """Set for key types whose equal values can serialize differently, such as Decimal 1.0 and 1.00."""
+    serializer: Serializer[Any] | None = None
+    """The user's serializer, if the codec was made from one."""
 
     @property
     def read(self) -> Callable[[bytes], Any]:
@@ -71,7 +73,9 @@ def codec_of(given: Any) -> Codec:
     if given in (bytes, bytes | None, BYTES):
         return Codec(BYTES.encode, BYTES.encode, bytes, bytes if given is BYTES else given, "bytes")
     if not isinstance(given, type) and hasattr(given, "encode") and hasattr(given, "decode"):
-        return Codec(given.encode, given.encode, given.decode, Any, f"serializer {given.name}")
+        return Codec(
+            given.encode, given.encode, given.decode, Any, f"serializer {given.name}", serializer=given
+        )
     return json_codec(given)
 
 
@@ -137,6 +141,8 @@ def canonical_key(codec: Codec, data: bytes) -> bytes:
 def _reserialized(codec: Codec, data: bytes) -> bytes:
     try:
         return codec.encode(codec.decode(data))
+    except SchemaRegistryUnavailableError:
+        raise
     except Exception:  # A Serializer may raise anything. The error is reported when the key is decoded.
         return data
 

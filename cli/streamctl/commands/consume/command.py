@@ -138,6 +138,12 @@ streamctl consume flights -g delays
     help="With -o json or yaml: embed each value as JSON instead of as a string. A value that is not JSON"
     " appears as value_base64.",
 )
+@click.option(
+    "--raw",
+    "is_raw",
+    is_flag=True,
+    help="Do not decode keys and values through the context's schema registry. --framing implies this.",
+)
 @click.option("--null", metavar="TEXT", help="Text to print for a null key or value.  [default: nothing]")
 @click.option(
     "--framing",
@@ -212,6 +218,7 @@ async def _consume(
             rack=reading.rack,
             isolation=reading.isolation,
             idle_timeout_ms=reading.idle_timeout_ms,
+            **reading.serializers(invocation),
         ) as consumer,
     ):
         counts = await _partition_counts(cluster)
@@ -253,6 +260,7 @@ async def _consume_in_group(
             rack=reading.rack,
             isolation=reading.isolation,
             idle_timeout_ms=reading.idle_timeout_ms,
+            **reading.serializers(invocation),
         ) as consumer,
     ):
         choice.check(await _partition_counts(cluster))

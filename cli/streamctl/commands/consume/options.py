@@ -18,6 +18,7 @@ from streamctl.ui.positions import parse_range
 
 if TYPE_CHECKING:
     from streamctl.commands.consume.consuming import Sink
+    from streamctl.contexts.schema_registry import Serializers
     from streamctl.formats.format_string import Formatter
     from streamctl.selection.offset_grammar import OffsetRange
     from streamctl.selection.topic_choice import TopicChoice
@@ -48,6 +49,7 @@ class ConsumeOptions:
     header_pattern: re.Pattern[bytes] | None
     form: str | None
     parse_json: bool
+    is_raw: bool
     null: str | None
     framing: str | None
     group: str | None
@@ -72,6 +74,13 @@ class ConsumeOptions:
         if self.group is not None and (self.partitions or offset_range.stop is not None):
             raise click.UsageError("-g cannot be used with -p, --until or an offset range")
         return offset_range
+
+    def serializers(self, invocation: Invocation) -> Serializers:
+        """Return the consumer's serializers, which by default use the context's schema registry."""
+        from streamctl.contexts.schema_registry import json_views
+        from streamctl.contexts.target import find_target
+
+        return json_views({} if self.is_raw or self.framing else find_target(invocation).registry)
 
     def sink(self, invocation: Invocation) -> Sink:
         """Return a sink that writes matching records to stdout in the chosen format. Raises UsageError."""

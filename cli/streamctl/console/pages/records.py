@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -17,6 +18,7 @@ from streamctl.console.records.text import formats_of, formatted, preview
 from streamctl.console.rendering import command
 from streamctl.console.routing import Done, Section, Update, Values
 from streamctl.console.visit import Visit
+from streamctl.contexts.schema_registry import json_view
 from streamctl.errors import CommandError, ExitCode
 from streamctl.selection.partition_offsets import find_offsets, known_offsets
 from streamctl.stalls import next_batch
@@ -93,17 +95,20 @@ async def histogram(visit: Visit) -> Response:
 @section.page("/topics/{topic}/record", "record.html")
 async def record_details(visit: Visit) -> Values:
     record = await _record(visit)
-    value = record.value or b""
+    key, value, stored = record.key, record.value or b"", record.value or b""
+    if visit.console.options.registry:
+        decode = json_view(visit.console.options.registry).decode
+        key, value = key and await asyncio.to_thread(decode, key), await asyncio.to_thread(decode, stored)
     formats = formats_of(value)
     form = visit.text("as") if visit.text("as") in formats else formats[0]
-    tokens, shown_bytes = formatted(value, form)
+    tokens, shown_bytes = formatted(stored if form == "hex" else value, form)
     return {
         "place": {"partition": record.partition, "offset": record.offset},
         "timestamp_ms": record.timestamp_ms,
-        "key": preview(record.key),
+        "key": preview(key),
         "headers": [(preview(name.encode()), preview(each)) for name, each in record.headers[:_MAX_HEADERS]],
         "more_headers": max(0, len(record.headers) - _MAX_HEADERS),
-        "size_bytes": None if record.value is None else len(value),
+        "size_bytes": None if record.value is None else len(stored),
         "shown_bytes": shown_bytes,
         "tokens": tokens,
         "form": form,
@@ -160,8 +165,9 @@ def _query(visit: Visit, *, follow: bool) -> Query:
     if max(map(len, (offsets, key, value, header))) > _MAX_FILTER_LENGTH:
         raise CommandError(f"a filter can have at most {_MAX_FILTER_LENGTH:,} characters", ExitCode.USAGE)
     before = {int(partition): int(offset) for partition, offset in _BEFORE.findall(visit.text("before"))}
+    partition, registry = visit.number("partition"), dict(visit.console.options.registry)
     return Query(
-        visit.topic, visit.number("partition"), offsets.strip(), key, value, header, before or None, follow
+        visit.topic, partition, offsets.strip(), key, value, header, before or None, follow, registry
     )
 
 

@@ -105,7 +105,14 @@ def _start(visit: Visit, sql: str, counts: list[int]) -> asyncio.Task[QueryResul
     bootstrap, security = visit.console.options.bootstrap, visit.session.security.options()
     on_error: Literal["raise", "null"] = "null" if visit.text("on_error") == "null" else "raise"
     return asyncio.create_task(
-        run_query(sql, bootstrap, security, on_error=on_error, on_progress=counts.append)
+        run_query(
+            sql,
+            bootstrap,
+            security,
+            on_error=on_error,
+            on_progress=counts.append,
+            registry=visit.console.options.registry,
+        )
     )
 
 

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from streamctl.cluster import Cluster
 from streamctl.console.records.text import preview
+from streamctl.contexts.schema_registry import json_views
 from streamctl.errors import CommandError, ExitCode
 from streamctl.formats.matching import Matcher
 from streamctl.selection.offset_grammar import Kind, Position, parse_offsets
@@ -45,6 +46,8 @@ class Query(Struct, frozen=True):
     header: str = ""
     before: dict[int, int] | None = None
     follow: bool = False
+    registry: dict[str, str] = {}
+    """The options of the schema registry through which records are decoded, if there is one."""
 
     @property
     def is_search(self) -> bool:
@@ -190,11 +193,21 @@ class _BackwardScan:
         )
 
 
+def _consumer(cluster: Cluster, query: Query, *, idle_timeout_ms: int | None = None) -> Consumer:
+    return Consumer(
+        cluster.client,
+        reset="earliest",
+        fetch_buffer_bytes=FETCH_BUFFER_BYTES,
+        idle_timeout_ms=idle_timeout_ms,
+        **json_views(query.registry),
+    )
+
+
 async def _scan(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]:
     matcher, clock = _matcher(query), cluster.client.clock
     partitions, notes = await _partitions(cluster, query)
     scan, updated_s = _BackwardScan(await _spans(cluster, query, partitions)), clock.monotonic()
-    async with Consumer(cluster.client, reset="earliest", fetch_buffer_bytes=FETCH_BUFFER_BYTES) as consumer:
+    async with _consumer(cluster, query) as consumer:
         while windows := scan.next_windows():
             await consumer.assign({(query.topic, each): window.start for each, window in windows.items()})
             stops = {TopicPartition(query.topic, each): window.stop for each, window in windows.items()}
@@ -213,9 +226,7 @@ async def _follow(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]
     partitions, notes = await _partitions(cluster, query)
     examined = skipped = shown = 0
     idle_ms = round(UPDATE_INTERVAL_S * 1_000)
-    async with Consumer(
-        cluster.client, reset="earliest", fetch_buffer_bytes=FETCH_BUFFER_BYTES, idle_timeout_ms=idle_ms
-    ) as consumer:
+    async with _consumer(cluster, query, idle_timeout_ms=idle_ms) as consumer:
         await consumer.assign(await consumer.end_offsets(partitions))
         yield Found([], notes=notes)
         while True:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import encode_by_type
 from streamkeep.streams.engine.columns import Columns, Headers
 from streamkeep.streams.engine.state.store import Backend
@@ -73,6 +74,8 @@ class Context:
     def fail(self, step: str, batch: Columns, index: int, error: Exception) -> None:
         """Apply the error policy to a record that failed: raise ProcessingError, skip it, or write a dead
         letter."""
+        if isinstance(error, SchemaRegistryError):  # The record is not at fault, so it must not be skipped.
+            raise error
         if isinstance(error, StateError):
             raise StateError(f"in step '{step}', {error.message}", advice=error.advice) from error
         facts = {"step": step, "type": type(error).__name__, "message": str(error)[:_MAX_MESSAGE]}

@@ -69,6 +69,9 @@ class Session:
             null_headers=True,
         )
         self.member = self._consumer.member
+        for step in steps:
+            if step.role is Role.SOURCE:
+                self.member.schemas.add(step.key.serializer, step.value.serializer, topic=step.topic)
         self._plain = Producer(client)
         self._transactional: Producer | None = None
         if options.guarantee == "exactly_once" or any(step.role in STATEFUL for step in steps):

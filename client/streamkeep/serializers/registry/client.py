@@ -1,0 +1,235 @@
+"""A blocking client for the few calls of Confluent's schema registry API that serializers need.
+
+Confluent's own serializers call the registry from inside their encode and decode functions, which would block
+the event loop. With this client, schemas are fetched beforehand on another thread.
+"""
+
+from __future__ import annotations
+
+import json
+import ssl
+from base64 import b64encode
+from collections.abc import Mapping
+from contextlib import closing
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from os import PathLike
+from typing import Any, NamedTuple
+from urllib.parse import SplitResult, quote, urlsplit
+
+import tenacity
+
+from streamkeep.serializers import SchemaRegistryError, SchemaRegistryUnavailableError
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.limits import MIB
+
+ATTEMPT_TIMEOUT_S = 10.0
+MAX_RESPONSE_BYTES = 16 * MIB
+
+_MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
+_NOT_FOUND_CODES = range(40_400, 40_500)
+"""The registry's codes for a missing subject, version or schema. A wrong URL gives a plain 404 instead."""
+_TRANSIENT_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+
+_logger = get_logger(__name__)
+
+
+class NotRegisteredError(SchemaRegistryError):
+    advice = "Register the schema first, or check the subject's name."
+
+
+class Reference(NamedTuple):
+    """Another registered schema, which a schema imports as `name`."""
+
+    name: str
+    subject: str
+    version: int
+
+
+class Schema(NamedTuple):
+    """A schema as the registry stores it. `type` is AVRO, PROTOBUF or JSON."""
+
+    type: str
+    text: str
+    references: tuple[Reference, ...] = ()
+
+
+class RegistryClient:
+    """Calls a schema registry, and retries for `timeout_ms` while it is unavailable. Thread-safe.
+
+    Every method raises SchemaRegistryError if it fails. Redirects are not followed, so the credentials go
+    only to the given addresses.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        *,
+        user: str | None = None,
+        password: str | None = None,
+        token: str | None = None,
+        ca_file: str | PathLike[str] | None = None,
+        timeout_ms: int,
+    ) -> None:
+        if timeout_ms <= 0:
+            raise ValueError(f"timeout_ms must be positive, not {timeout_ms}")
+        self._addresses = [_parse_url(each.strip()) for each in url.split(",")]
+        self._preferred = 0
+        self._headers = {"Accept": f"{_MEDIA_TYPE}, application/json", "Content-Type": _MEDIA_TYPE}
+        self._headers |= _authorization(user, password, token)
+        self._timeout_s = timeout_ms / 1_000
+        has_https = any(each.scheme == "https" for each in self._addresses)
+        if ca_file is not None and not has_https:
+            raise ValueError("a CA file for the schema registry needs an https:// URL")
+        self._tls = ssl.create_default_context(cafile=ca_file) if has_https else None
+        self.url = url
+
+    def by_id(self, schema_id: int, *, serialized: bool = False) -> Schema:
+        """Return the schema with this id. With `serialized`, a Protobuf schema comes as a file descriptor."""
+        return _schema_of(self._call("GET", f"/schemas/ids/{schema_id}{_format(serialized=serialized)}"))
+
+    def by_reference(self, reference: Reference, *, serialized: bool = False) -> Schema:
+        """Return the schema that another schema refers to."""
+        path = f"{_subject_path(reference.subject)}/versions/{reference.version}"
+        return _schema_of(self._call("GET", path + _format(serialized=serialized)))
+
+    def latest(self, subject: str) -> tuple[int, Schema]:
+        """Return the id and the schema of the subject's latest version."""
+        answer = self._call("GET", f"{_subject_path(subject)}/versions/latest")
+        return _number(answer, "id"), _schema_of(answer)
+
+    def register(self, subject: str, schema: Schema) -> int:
+        """Add the schema to the subject unless the subject already has it, and return the schema's id."""
+        return _number(self._call("POST", f"{_subject_path(subject)}/versions", _body(schema)), "id")
+
+    def look_up(self, subject: str, schema: Schema) -> tuple[int, int]:
+        """Return the id and the version under which the subject has this schema."""
+        answer = self._call("POST", _subject_path(subject), _body(schema))
+        return _number(answer, "id"), _number(answer, "version")
+
+    def _call(self, method: str, path: str, body: bytes | None = None) -> Mapping[str, Any]:
+        retrying = tenacity.Retrying(
+            retry=tenacity.retry_if_exception_type(SchemaRegistryUnavailableError),
+            wait=tenacity.wait_random_exponential(multiplier=0.1, max=2),
+            stop=tenacity.stop_after_delay(self._timeout_s),
+            before_sleep=_warn_once,
+            reraise=True,
+        )
+        return retrying(self._attempt, method, path, body)
+
+    def _attempt(self, method: str, path: str, body: bytes | None) -> Mapping[str, Any]:
+        index = self._preferred
+        address = self._addresses[index]
+        where = f"the schema registry at {address.geturl()}"
+        try:
+            with closing(self._connect(address)) as connection:
+                connection.request(method, address.path.rstrip("/") + path, body, self._headers)
+                with connection.getresponse() as response:
+                    data = response.read(MAX_RESPONSE_BYTES)
+                    if len(data) < MAX_RESPONSE_BYTES and response.length:
+                        raise HTTPException("the response was cut short")
+        except ssl.SSLCertVerificationError as error:
+            raise SchemaRegistryError(f"{where} is not trusted: {error.verify_message}") from error
+        except (OSError, HTTPException) as error:
+            problem = f"cannot be reached: {error}"
+        else:
+            answer = _parse_answer(data)
+            if (
+                response.status < HTTPStatus.INTERNAL_SERVER_ERROR
+                and response.status not in _TRANSIENT_STATUSES
+            ):
+                return _checked(answer, response.status, f"{where} answered {method} {path}")
+            problem = f"answered {method} {path} with {_describe(answer, response.status)}"
+        self._preferred = (index + 1) % len(self._addresses)
+        raise SchemaRegistryUnavailableError(f"{where} {problem}")
+
+    def _connect(self, address: SplitResult) -> HTTPConnection:
+        timeout_s = min(ATTEMPT_TIMEOUT_S, self._timeout_s)
+        if address.scheme == "https":
+            return HTTPSConnection(address.netloc, timeout=timeout_s, context=self._tls)
+        return HTTPConnection(address.netloc, timeout=timeout_s)
+
+
+def _parse_url(url: str) -> SplitResult:
+    if "@" in url:
+        raise ValueError("the schema registry's URL must not contain credentials; give them separately")
+    address = urlsplit(url)
+    is_plain = url.isascii() and url.isprintable() and not (" " in url or address.query or address.fragment)
+    if address.scheme not in ("http", "https") or not address.hostname or address.port == 0 or not is_plain:
+        raise ValueError(f"{url!r} is not a schema registry URL such as http://localhost:8081")
+    return address
+
+
+def _authorization(user: str | None, password: str | None, token: str | None) -> dict[str, str]:
+    if (user is None) != (password is None) or (user is not None and token is not None):
+        raise ValueError("the schema registry needs either a user and a password, or a token")
+    if token is not None:
+        if not (token.isascii() and token.isprintable()):
+            raise ValueError("the schema registry's token must be one line of ASCII")
+        return {"Authorization": f"Bearer {token}"}
+    return (
+        {}
+        if user is None
+        else {"Authorization": f"Basic {b64encode(f'{user}:{password}'.encode()).decode()}"}
+    )
+
+
+def _subject_path(subject: str) -> str:
+    return f"/subjects/{quote(subject, safe='')}"
+
+
+def _format(*, serialized: bool) -> str:
+    return "?format=serialized" if serialized else ""
+
+
+def _body(schema: Schema) -> bytes:
+    references = [each._asdict() for each in schema.references]
+    return json.dumps({"schemaType": schema.type, "schema": schema.text, "references": references}).encode()
+
+
+def _parse_answer(data: bytes) -> Mapping[str, Any]:
+    """Return the JSON object in a response, or an empty one if a proxy has answered with something else."""
+    try:
+        answer = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return answer if isinstance(answer, dict) else {}
+
+
+def _checked(answer: Mapping[str, Any], status: int, what: str) -> Mapping[str, Any]:
+    if status == HTTPStatus.OK:
+        return answer
+    message = f"{what} with {_describe(answer, status)}"
+    if status == HTTPStatus.NOT_FOUND and answer.get("error_code") in _NOT_FOUND_CODES:
+        raise NotRegisteredError(message)
+    if status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):
+        raise SchemaRegistryError(message, advice="Make the schema valid and compatible with the subject's.")
+    raise SchemaRegistryError(message)
+
+
+def _describe(answer: Mapping[str, Any], status: int) -> str:
+    return f"HTTP {status}" + (f", {str(answer['message'])[:500]!r}" if "message" in answer else "")
+
+
+def _number(answer: Mapping[str, Any], name: str) -> int:
+    value = answer.get(name)
+    if not isinstance(value, int) or not 0 <= value < 2**31:
+        raise SchemaRegistryError(f"the schema registry's response has no valid {name}")
+    return value
+
+
+def _schema_of(answer: Mapping[str, Any]) -> Schema:
+    try:
+        references = tuple(
+            Reference(str(each["name"]), str(each["subject"]), int(each["version"]))
+            for each in answer.get("references") or ()
+        )
+        return Schema(str(answer.get("schemaType") or "AVRO"), str(answer["schema"]), references)
+    except (KeyError, TypeError, ValueError):
+        raise SchemaRegistryError("the schema registry's response has no valid schema") from None
+
+
+def _warn_once(state: tenacity.RetryCallState) -> None:
+    error = state.outcome.exception() if state.outcome else None
+    if state.attempt_number == 1 and isinstance(error, SchemaRegistryError):
+        _logger.warning("%s; retrying", error.message)

@@ -1,0 +1,198 @@
+"""Encodes and decodes what follows the schema id in a record, for Avro, JSON Schema and Protobuf. No I/O."""
+
+from __future__ import annotations
+
+import json
+import re
+from base64 import b64decode
+from collections.abc import Mapping
+from contextlib import suppress
+from importlib import import_module
+from io import BytesIO
+from typing import Any
+
+import fastavro
+from google.protobuf.descriptor import Descriptor, FileDescriptor
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
+
+from streamkeep.serializers import JSON
+from streamkeep.serializers.protobuf import ProtobufSerializer
+
+MAX_NESTING = 100
+"""The most message indexes that a Protobuf record may start with."""
+
+BUILT_IN_FILE = re.compile(r"(google/(protobuf|type)|confluent)/.*")
+"""The Protobuf imports that registries know without a reference."""
+_GOOGLE_FILE = re.compile(r"(google/(?:protobuf|type)/[a-z_]+)\.proto")
+
+
+class AvroFormat:
+    """Avro's binary encoding. `imports` has the referenced schemas, each after those that it needs.
+
+    With a `reader`, decoded values are converted to that schema by Avro's resolution rules.
+    """
+
+    def __init__(self, text: str, imports: Mapping[str, str], reader: AvroFormat | None = None) -> None:
+        named: dict[str, Any] = {}
+        for each in imports.values():
+            fastavro.parse_schema(json.loads(each), named)
+        self.schema: Any = fastavro.parse_schema(json.loads(text), named)
+        self._reader = None if reader is None or reader.schema == self.schema else reader.schema
+        self._is_raw = self.schema in ("bytes", {"type": "bytes"})
+        """Confluent's serializers write a top-level `bytes` value without its length."""
+
+    def encode(self, value: Any) -> bytes:
+        out = BytesIO()
+        try:
+            fastavro.validate(value, self.schema)  # The writer alone would accept an int of 40 bits.
+        except fastavro.validation.ValidationError as error:
+            raise ValueError("; ".join(map(str, error.errors))) from None
+        if self._is_raw:
+            return bytes(value)
+        fastavro.schemaless_writer(out, self.schema, value, strict_allow_default=True)
+        return out.getvalue()
+
+    def decode(self, payload: bytes) -> Any:
+        if self._is_raw:
+            return payload
+        source = BytesIO(payload)
+        try:
+            value = fastavro.schemaless_reader(source, self.schema, self._reader)
+        except Exception as error:  # fastavro raises many kinds of errors for damaged input.
+            raise ValueError(f"invalid Avro data: {str(error) or type(error).__name__}") from error
+        if source.tell() < len(payload):
+            raise ValueError(f"{len(payload) - source.tell()} bytes follow the Avro value")
+        return value
+
+
+class JsonFormat:
+    """JSON that is validated against a JSON Schema before it is written.
+
+    `imports` has the referenced schemas by name. No other `$ref` is resolved, so none causes a download.
+    """
+
+    def __init__(self, text: str, imports: Mapping[str, str]) -> None:
+        from jsonschema.validators import Draft7Validator, validator_for
+        from referencing import Registry, Resource
+        from referencing.jsonschema import DRAFT7
+
+        schema = json.loads(text)
+        resources = [
+            (name, Resource.from_contents(json.loads(each), DRAFT7)) for name, each in imports.items()
+        ]
+        validator = validator_for(schema, Draft7Validator)
+        validator.check_schema(schema)
+        self._validator = validator(schema, registry=Registry().with_resources(resources))
+
+    def encode(self, value: Any) -> bytes:
+        payload = JSON.encode(value)
+        for error in self._validator.iter_errors(JSON.decode(payload)):
+            raise ValueError(f"{error.json_path}: {error.message}")
+        return payload
+
+
+class MessageFormat:
+    """Protobuf messages of one generated class, preceded by the position of the class in its file."""
+
+    def __init__(self, message_class: type[Message]) -> None:
+        self._serializer = ProtobufSerializer(message_class)
+        indexes = _indexes_of(message_class.DESCRIPTOR)
+        out = BytesIO()
+        for number in [0] if indexes == [0] else [len(indexes), *indexes]:
+            fastavro.schemaless_writer(out, "int", number)  # Both formats use the same zigzag varints.
+        self._prefix = out.getvalue()
+
+    def encode(self, value: Any) -> bytes:
+        return self._prefix + self._serializer.encode(value)
+
+    def decode(self, payload: bytes) -> Message:
+        return self._serializer.decode(_split_indexes(payload)[1])
+
+
+class DescriptorFormat:
+    """Decodes Protobuf messages into classes that are built from registered file descriptors."""
+
+    def __init__(self, text: str, imports: Mapping[str, str]) -> None:
+        self._pool = DescriptorPool()
+        self._loaded: set[str] = set()
+        for name, each in imports.items():
+            self._add(name, _required_descriptor(each))
+        self._proto = _required_descriptor(text)
+        self._file = self._add("(root).proto", self._proto)
+
+    def decode(self, payload: bytes) -> Message:
+        indexes, data = _split_indexes(payload)
+        candidates, nested = self._proto.message_type, self._file.message_types_by_name
+        for index in indexes:
+            if not 0 <= index < len(candidates):
+                raise ValueError(f"the schema has no message at the position {indexes}")
+            descriptor = nested[candidates[index].name]
+            candidates, nested = candidates[index].nested_type, descriptor.nested_types_by_name
+        return ProtobufSerializer(GetMessageClass(descriptor)).decode(data)
+
+    def _add(self, name: str, proto: FileDescriptorProto) -> Any:
+        """Add a file to the pool. A missing import is dropped, because it may only define options."""
+        for each in proto.dependency:
+            if each not in self._loaded and (found := _GOOGLE_FILE.fullmatch(each)):
+                with suppress(ImportError):
+                    module = import_module(f"{found[1].replace('/', '.')}_pb2")
+                    self._add(each, FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb))
+        if not self._loaded.issuperset(proto.dependency):
+            proto.dependency[:] = [each for each in proto.dependency if each in self._loaded]
+            del proto.public_dependency[:], proto.weak_dependency[:]
+        proto.name = name
+        self._loaded.add(name)
+        return self._pool.AddSerializedFile(proto.SerializeToString())
+
+
+def parse_descriptor(text: str) -> FileDescriptorProto | None:
+    """Return the file descriptor that a registry has sent in base64, or None if `text` is not one."""
+    try:
+        return FileDescriptorProto.FromString(b64decode(text, validate=True))
+    except (ValueError, DecodeError):
+        return None
+
+
+def _required_descriptor(text: str) -> FileDescriptorProto:
+    """Parse a file descriptor in base64, or as Apicurio Registry sends it: raw bytes, decoded as UTF-8."""
+    found = parse_descriptor(text)
+    if found is None and "\N{REPLACEMENT CHARACTER}" not in text:
+        with suppress(DecodeError):
+            found = FileDescriptorProto.FromString(text.encode())
+    if found is None:
+        raise ValueError(
+            "the registry does not send it as a file descriptor; pass the message class as schema"
+        )
+    return found
+
+
+def _indexes_of(descriptor: Any) -> list[int]:
+    """Return the path to a message type through the lists of top-level and nested types of its file."""
+    path: list[Descriptor] = []
+    file: FileDescriptor = descriptor.file
+    while descriptor is not None:
+        path.insert(0, descriptor)
+        descriptor = descriptor.containing_type
+    indexes, candidates = [], FileDescriptorProto.FromString(file.serialized_pb).message_type
+    for each in path:
+        indexes.append([candidate.name for candidate in candidates].index(each.name))
+        candidates = candidates[indexes[-1]].nested_type
+    return indexes
+
+
+def _split_indexes(payload: bytes) -> tuple[list[int], bytes]:
+    """Split a Protobuf payload into its message indexes and the serialized message."""
+    if payload[:1] == b"\0":
+        return [0], payload[1:]
+    source = BytesIO(payload)
+
+    def read() -> Any:
+        return fastavro.schemaless_reader(source, "int", None)
+
+    with suppress(EOFError, IndexError):
+        if 0 < (count := read()) <= MAX_NESTING:
+            return [read() for _ in range(count)], source.read()
+    raise ValueError("the Protobuf value does not start with valid message indexes")

@@ -1,0 +1,344 @@
+"""`RegistrySerializer`, and the cache of the schemas that it has fetched."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+import time
+from base64 import b64encode
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from os import PathLike
+from typing import Any, Final, Literal, NamedTuple
+
+import msgspec
+from google.protobuf.json_format import Error as JsonFormatError
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message import Message
+
+from streamkeep.serializers import JSON, SchemaRegistryError, SchemaRegistryUnavailableError
+from streamkeep.serializers.registry.client import NotRegisteredError, Reference, RegistryClient, Schema
+from streamkeep.serializers.registry.formats import (
+    BUILT_IN_FILE,
+    AvroFormat,
+    DescriptorFormat,
+    JsonFormat,
+    MessageFormat,
+    parse_descriptor,
+)
+from streamkeep_common.seams.real.clock import RealClock
+
+PREFIX_BYTES: Final = 5
+"""A record starts with a zero byte and its schema's id in four big-endian bytes."""
+MAX_LOOKUPS: Final = 16
+MAX_IMPORTS: Final = 200
+MAX_MISSING_IDS: Final = 100_000
+MISSING_ID_S: Final = 60.0
+"""How long an id that the registry does not know is not requested again."""
+RECHECK_S: Final = 0.25
+"""The wait before a missing id is requested once more, because a registry's replica may lag."""
+PREPARE_WAIT_S: Final = 0.5
+POLL_S: Final = 0.01
+
+_WRITER: Final = 0
+"""The key of the lookup that finds the schema to write with. No schema has this id."""
+_to_json = msgspec.json.Encoder(decimal_format="number").encode
+
+
+class _Writer(NamedTuple):
+    prefix: bytes
+    encode: Callable[[Any], bytes]
+
+
+class _Lookup(threading.Thread):
+    """Runs blocking registry calls for asyncio code. The calls continue if the waiting task is cancelled."""
+
+    def __init__(self, work: Callable[[], object]) -> None:
+        super().__init__(name="streamkeep-schema-lookup", daemon=True)
+        self._work = work
+        self.error: Exception | None = None
+
+    def run(self) -> None:
+        try:
+            self._work()
+        except Exception as error:  # The waiting task raises it.
+            self.error = error
+
+
+class RegistrySerializer:
+    """Avro, Protobuf or JSON Schema values in Confluent's wire format: a zero byte, a schema id and data.
+
+    url          the registry's address, such as `http://localhost:8081`; separate several with commas
+    subject      the subject to write with, by convention `TOPIC-value` or `TOPIC-key`; not needed for reading
+    schema       an Avro schema or a JSON Schema, as JSON text or as a dict, or a generated Protobuf class.
+                 Without it, values are written with the subject's latest Avro schema or JSON Schema
+    schema_type  "JSON" if `schema` is a JSON Schema
+    register     whether to add `schema` to the subject. If False, the subject must already have it
+    user, password, token
+                 credentials for HTTP basic authentication, or a bearer token
+    ca_file      the certificates to trust for an https:// address, instead of the system's
+    timeout_ms   how long a producer's start, `encode` and `decode` retry an unavailable registry. Consumers
+                 retry until it is back
+
+    Each record is decoded with the schema that its id names: Avro and JSON to dicts and other plain values,
+    and Protobuf to messages. An Avro `schema` is also the reader's schema, and a Protobuf class the result's
+    class. A failure of the registry raises SchemaRegistryError and never skips a record. Instances are
+    thread-safe, and clients may share them.
+    """
+
+    name = "a registered schema"
+
+    def __init__(
+        self,
+        url: str,
+        subject: str | None = None,
+        schema: str | Mapping[str, Any] | list[Any] | type[Message] | None = None,
+        *,
+        schema_type: Literal["AVRO", "JSON"] = "AVRO",
+        register: bool = True,
+        user: str | None = None,
+        password: str | None = None,
+        token: str | None = None,
+        ca_file: str | PathLike[str] | None = None,
+        timeout_ms: int = 30_000,
+    ) -> None:
+        self._client = RegistryClient(
+            url, user=user, password=password, token=token, ca_file=ca_file, timeout_ms=timeout_ms
+        )
+        self._subject, self._registers, self._schema_type = subject, register, schema_type
+        self._given = schema if isinstance(schema, str | type | None) else json.dumps(schema)
+        self._format = _given_format(self._given, schema_type)
+        self._writer: _Writer | None = None
+        self._decoders: dict[int, Callable[[bytes], Any]] = {}
+        self._missing_since_s: dict[int, float] = {}
+        self._lookups: dict[int, _Lookup] = {}
+        self._lookups_lock = threading.Lock()
+        self._now_s = RealClock().monotonic
+
+    def __repr__(self) -> str:
+        return f"RegistrySerializer({self._client.url!r}, {self._subject!r})"
+
+    def encode(self, value: Any) -> bytes:
+        """Serialize a value. Raises TypeError or ValueError if the value does not match the schema."""
+        writer = self._writer or self._load_writer()
+        return writer.prefix + writer.encode(value)
+
+    def decode(self, data: bytes) -> Any:
+        """Deserialize a value, and block to fetch its schema unless `prepare` has done so.
+
+        Raises ValueError if the bytes are invalid or name a schema that the registry does not have.
+        """
+        if not (schema_id := _schema_id(data)):
+            raise ValueError("it does not start with a zero byte and a schema id")
+        if isinstance(self._format, MessageFormat):
+            return self._format.decode(data[PREFIX_BYTES:])
+        if schema_id not in self._decoders and not self._is_missing(schema_id, within_s=2 * MISSING_ID_S):
+            self._load_decoder(schema_id)
+        if schema_id not in self._decoders:
+            raise ValueError(f"the registry has no schema with id {schema_id}")
+        return self._decoders[schema_id](data[PREFIX_BYTES:])
+
+    def can_decode(self, values: Iterable[bytes | None]) -> bool:
+        """Return whether `decode` can handle these values without calling the registry."""
+        return not self._unknown_ids(values)
+
+    async def prepare(self, values: Iterable[bytes | None]) -> None:
+        """Start fetching the schemas of these values, and wait briefly. Repeat until `can_decode` is true."""
+        ids = sorted(self._unknown_ids(values))[:MAX_LOOKUPS]
+        with suppress(SchemaRegistryUnavailableError):  # The next call starts over.
+            await self._look_up({each: partial(self._load_decoder, each) for each in ids})
+
+    async def prepare_to_encode(self) -> None:
+        """Register or fetch the schema that `encode` writes with, unless that has been done."""
+        while self._writer is None:
+            await self._look_up({_WRITER: self._load_writer})
+
+    async def _look_up(self, work: Mapping[int, Callable[[], object]]) -> None:
+        """Run each function on a thread unless it is running, wait briefly, and raise the first failure."""
+        with self._lookups_lock:
+            for key in work.keys() - self._lookups.keys():
+                self._lookups[key] = _Lookup(work[key])
+                self._lookups[key].start()
+            lookups = {key: self._lookups[key] for key in work}
+        for _ in range(round(PREPARE_WAIT_S / POLL_S)):
+            if not any(each.is_alive() for each in lookups.values()):
+                break
+            await asyncio.sleep(POLL_S)
+        with self._lookups_lock:
+            ended = {key: each for key, each in self._lookups.items() if not each.is_alive()}
+            self._lookups = {key: each for key, each in self._lookups.items() if key not in ended}
+        for key in ended.keys() & work.keys():
+            if (error := ended[key].error) is not None:
+                raise error
+
+    # --- reading ---
+
+    def _unknown_ids(self, values: Iterable[bytes | None]) -> set[int]:
+        if isinstance(self._format, MessageFormat):
+            return set()
+        ids = {_schema_id(prefix) for prefix in {each[:PREFIX_BYTES] for each in values if each}}
+        return {
+            it for it in ids - {0} - self._decoders.keys() if not self._is_missing(it, within_s=MISSING_ID_S)
+        }
+
+    def _is_missing(self, schema_id: int, *, within_s: float) -> bool:
+        since_s = self._missing_since_s.get(schema_id)
+        return since_s is not None and self._now_s() - since_s < within_s
+
+    def _load_decoder(self, schema_id: int) -> None:
+        """Fetch a schema and cache its decoder, or note that the registry does not have it."""
+        fetch = partial(self._client.by_id, schema_id)
+        for wait_s in (0, RECHECK_S):
+            time.sleep(wait_s)
+            with suppress(NotRegisteredError):
+                schema = _readable(fetch)
+                break
+        else:
+            if len(self._missing_since_s) >= MAX_MISSING_IDS:
+                self._missing_since_s.clear()
+            self._missing_since_s[schema_id] = self._now_s()
+            return
+        if schema.type == "JSON":
+            self._decoders[schema_id] = JSON.decode
+            return
+        reader = self._format if isinstance(self._format, AvroFormat) else None
+        make: dict[str, Any] = {"AVRO": partial(AvroFormat, reader=reader), "PROTOBUF": DescriptorFormat}
+        self._decoders[schema_id] = self._compile(schema_id, schema, make).decode
+
+    def _compile(self, schema_id: int, schema: Schema, formats: Mapping[str, Callable[..., Any]]) -> Any:
+        """Fetch a registered schema's imports, and build the format for the schema's type."""
+        if schema.type not in formats:
+            raise SchemaRegistryError(
+                f"schema {schema_id} has the type {schema.type[:20]!r}",
+                advice="To write Protobuf, pass the generated message class as `schema`.",
+            )
+        imports: dict[str, str] = {}
+        self._fetch_imports(schema, imports, set())
+        try:
+            return formats[schema.type](schema.text, imports)
+        except Exception as error:  # Each library has its own errors, and none is the fault of a record.
+            raise SchemaRegistryError(
+                f"schema {schema_id} cannot be used: {error}", advice="Check the schema in the registry."
+            ) from error
+
+    def _fetch_imports(self, schema: Schema, imports: dict[str, str], seen: set[str]) -> None:
+        for each in schema.references:
+            if each.name not in seen:
+                seen.add(each.name)
+                if len(seen) > MAX_IMPORTS:
+                    raise SchemaRegistryError(f"a schema refers to more than {MAX_IMPORTS} other schemas")
+                imported = _readable(partial(self._client.by_reference, each))
+                self._fetch_imports(imported, imports, seen)
+                imports[each.name] = imported.text
+
+    # --- writing ---
+
+    def _load_writer(self) -> _Writer:
+        if not self._subject:
+            raise SchemaRegistryError(
+                "a RegistrySerializer without a subject can only read", advice="Pass a subject and a schema."
+            )
+        if self._format is None:
+            schema_id, schema = self._client.latest(self._subject)
+            encode = self._compile(schema_id, schema, {"AVRO": AvroFormat, "JSON": JsonFormat}).encode
+        else:
+            given: Any = self._given
+            is_text = isinstance(given, str)
+            schema = Schema(self._schema_type, given) if is_text else self._file_schema(given.DESCRIPTOR.file)
+            schema_id, encode = self._id_of(self._subject, schema), self._format.encode
+        self._writer = _Writer(schema_id.to_bytes(PREFIX_BYTES), encode)
+        return self._writer
+
+    def _id_of(self, subject: str, schema: Schema) -> int:
+        if self._registers:
+            return self._client.register(subject, schema)
+        return self._client.look_up(subject, schema)[0]
+
+    def _file_schema(self, file: Any) -> Schema:
+        """Return a Protobuf file as a schema. Like Confluent's serializers, register imports by file name."""
+        references = []
+        for each in file.dependencies:
+            if not BUILT_IN_FILE.fullmatch(each.name):
+                imported = self._file_schema(each)
+                self._id_of(each.name, imported)
+                references.append(
+                    Reference(each.name, each.name, self._client.look_up(each.name, imported)[1])
+                )
+        return Schema("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(references))
+
+
+class JsonView:
+    """A serializer for tools that show any topic. It turns the values that `registry` can decode into JSON.
+
+    All other bytes pass through unchanged. Binary fields become base64, and times become RFC 3339 strings.
+    """
+
+    name = "JSON"
+
+    def __init__(self, registry: RegistrySerializer) -> None:
+        self._registry = registry
+        self.can_decode, self.prepare = registry.can_decode, registry.prepare
+
+    def encode(self, value: bytes) -> bytes:
+        """Return the bytes unchanged."""
+        return value
+
+    async def prepare_to_encode(self) -> None:
+        """Do nothing, because `encode` needs no schema."""
+
+    def decode(self, data: bytes) -> bytes:
+        """Return the value as UTF-8 JSON, or unchanged if it was not written with a registered schema."""
+        try:
+            value = self._registry.decode(data)
+            if isinstance(value, Message):
+                pool: Any = value.DESCRIPTOR.file.pool
+                value = MessageToDict(
+                    value,
+                    always_print_fields_with_no_presence=True,
+                    preserving_proto_field_name=True,
+                    unquote_int64_if_possible=True,
+                    descriptor_pool=pool,
+                )
+            return _to_json(value)
+        except (ValueError, TypeError, JsonFormatError):
+            return data
+
+
+def _schema_id(data: bytes) -> int:
+    """Return the schema id that the bytes start with, or 0 if they are not in the registry's wire format."""
+    number = int.from_bytes(data[:PREFIX_BYTES])
+    return number if len(data) >= PREFIX_BYTES and number < 2**31 else 0
+
+
+def _readable(fetch: Callable[..., Schema]) -> Schema:
+    """Fetch a schema, and fetch it again as a file descriptor if it is the text of a .proto file.
+
+    The descriptor is not requested at once, because Apicurio Registry then fails for a schema that was
+    registered as a descriptor.
+    """
+    schema = fetch()
+    if schema.type == "PROTOBUF" and parse_descriptor(schema.text) is None:
+        return schema._replace(text=fetch(serialized=True).text)
+    return schema
+
+
+def _given_format(
+    schema: str | type[Message] | None, kind: str
+) -> AvroFormat | JsonFormat | MessageFormat | None:
+    """Return the format for the schema that the application has given. Raises ValueError if it is invalid."""
+    if kind not in ("AVRO", "JSON"):
+        raise ValueError(f'schema_type must be "AVRO" or "JSON", not {kind!r}; for Protobuf, pass the class')
+    if schema is None:
+        return None
+    if not isinstance(schema, str):
+        if not issubclass(schema, Message):
+            raise TypeError(f"{schema.__name__} is not a generated Protobuf message class")
+        return MessageFormat(schema)
+    try:
+        return AvroFormat(schema, {}) if kind == "AVRO" else JsonFormat(schema, {})
+    except Exception as error:  # Each library has its own errors.
+        hint = '; pass schema_type="JSON" for a JSON Schema' if kind == "AVRO" else ""
+        reason = (str(error) or type(error).__name__).splitlines()[0]
+        raise ValueError(f"the schema is not a valid {kind} schema ({reason}){hint}") from error
