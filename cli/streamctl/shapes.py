@@ -283,7 +283,28 @@ _LINK_TOPIC: Shape = {
     "stopped": [{"partition": "number", "error": "text"}],
     "unmapped_settings": ["text"],
 }
+_REGION_CHANGE: Shape = {
+    "name": "text",
+    "dry_run": "flag",
+    **{key: ["text"] for key in ("topics", "unchanged_topics", "groups", "active_groups", "warnings")},
+    "partitions": [
+        {
+            "topic": "text",
+            **dict.fromkeys(("partition", "end_offset", "kept_offset", "saved_records"), "number"),
+        }
+    ],
+    "point_time_ms": "number?",
+    "pause_ms": "number?",
+}
 _MIRROR_SHAPES: Mapping[str, Shape] = {
+    **{f"mirror {verb}": _REGION_CHANGE for verb in ("switchover", "failover", "failback")},
+    "mirror drill": {
+        "name": "text",
+        "findings": ["text"],
+        "warnings": ["text"],
+        "compared_partitions": "number",
+        **dict.fromkeys(("lag_ms", "failover_ms", "failback_ms", "switchover_pause_ms"), "number?"),
+    },
     "mirror list": [_LINK],
     "mirror status": {
         **_LINK,

@@ -6,6 +6,8 @@ Between two such requests an operation only reads, so a kill there has the same 
 import asyncio
 import itertools
 
+import pytest
+
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
@@ -93,11 +95,9 @@ async def test_a_killed_switchover_can_be_finished_or_cancelled(regions):
             await regions.operate(cancel_switchover, config)
             await east.commit(topic, b"more", offset=3)
             assert await run_and_kill(regions, switchover, config, changes)
-        elif await east.state(topic) == "frozen":
-            try:
+        else:
+            with pytest.raises(MirrorOperationError, match="too late"):
                 await regions.operate(cancel_switchover, config)
-            except MirrorOperationError as error:
-                assert "too late" in error.message
         assert [await east.state(topic), await west.state(topic)].count("writable") <= 1
         await regions.operate(switchover, config)
         assert (await east.state(topic), await west.state(topic)) == ("mirror", "writable")

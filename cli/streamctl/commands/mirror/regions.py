@@ -20,7 +20,7 @@ from streamctl.invocation import (
     usage_errors,
     yes_option,
 )
-from streamctl.reports.table import Table
+from streamctl.reports.table import Cell, Table
 from streamctl.text import counted, seconds_text
 from streamctl.ui.output import confirm, emit, note
 
@@ -263,7 +263,7 @@ def _topics_table(report: Report) -> Table:
     for each in report.partitions:
         row = totals.setdefault(each.topic_partition.topic, [0, 0, 0])
         row[:] = row[0] + 1, row[1] + each.end_offset - each.kept_offset, row[2] + each.saved_records
-    rows = [(topic, *row) for topic, row in sorted(totals.items())]
+    rows: list[list[Cell]] = [[topic, *row] for topic, row in sorted(totals.items())]
     return Table(("TOPIC", "PARTITIONS", "CUT-OFFSETS", "SAVED-RECORDS"), rows)
 
 

@@ -46,6 +46,7 @@ from streamkeep_common.retry import is_retriable
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_TAIL,
+    TOPIC_FROZEN,
     TOPIC_MIRROR,
     TOPIC_PROMOTING,
     TOPIC_WRITABLE,
@@ -84,6 +85,11 @@ async def failover(
         report = Report(
             [each.name for each in mirrors], [each.name for each in selected if each not in mirrors]
         )
+        if frozen := [each.name for each in selected if each.mirror.state == TOPIC_FROZEN]:
+            raise MirrorOperationError(
+                f"a switchover or a failback has frozen {listed(frozen)} in this cluster",
+                advice="Run that command again, or use `streamctl mirror switchover --cancel`.",
+            )
         if mirrors:
             promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
             await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))

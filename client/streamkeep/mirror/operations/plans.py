@@ -225,6 +225,38 @@ def check_promoted(source: TopicInfo, promoted: TopicInfo) -> None:
     check_may_demote(source, promoted)
 
 
+def plan_cancellation(
+    link: str, sources: Mapping[str, TopicInfo], wanted: Collection[str]
+) -> tuple[list[TopicInfo], Report]:
+    """Return the source's topics that cancelling a switchover makes writable, and the cancellation's report.
+
+    `wanted` names some of the `sources`, or is empty for all of them.
+    """
+    if unknown := set(wanted) - sources.keys():
+        raise MirrorOperationError(f"link {link} does not mirror {listed(unknown)}")
+    selected = [each for name, each in sources.items() if not wanted or name in wanted]
+    frozen = [each for each in selected if (each.mirror.state, each.mirror.link) == (TOPIC_FROZEN, link)]
+    moved = [each.name for each in selected if each.mirror.state in MIRROR_STATES]
+    if moved and (wanted or not frozen):
+        raise _too_late(moved)
+    writable = [each.name for each in selected if each.mirror.state == TOPIC_WRITABLE]
+    return frozen, Report([each.name for each in frozen], writable)
+
+
+def check_not_promoted(mirrors: Iterable[TopicInfo]) -> None:
+    """Raise MirrorOperationError if it is too late to hand one of these topics back to its link."""
+    if late := [each.name for each in mirrors if each.mirror.state not in MIRROR_STATES or is_cut(each)]:
+        raise _too_late(late)
+
+
+def _too_late(topics: Iterable[str]) -> MirrorOperationError:
+    return MirrorOperationError(
+        f"it is too late to cancel, because the destination has promoted {listed(topics)}",
+        advice="If a command was interrupted, run it again. A switchover in the other direction then moves "
+        "the writers back.",
+    )
+
+
 def check_not_cut(mirrors: Iterable[TopicInfo]) -> None:
     """Raise MirrorOperationError if a failover of one of the mirrors was interrupted after its cut."""
     if cut := [each.name for each in mirrors if is_cut(each)]:

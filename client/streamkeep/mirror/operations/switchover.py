@@ -190,23 +190,10 @@ async def cancel_switchover(
     Raises MirrorOperationError if the destination has already promoted one of them. A `destination` of None
     skips that check; use it only if the destination cluster is lost.
     """
-    selected = list((await describe_topics(source, lambda each: config.selects_topic(each.name))).values())
-    if unknown := set(topics).difference(each.name for each in selected):
-        raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
-    selected = [each for each in selected if not topics or each.name in topics]
-    frozen = [
-        each for each in selected if (each.mirror.state, each.mirror.link) == (TOPIC_FROZEN, config.name)
-    ]
-    report = Report([each.name for each in frozen], [each.name for each in selected if each not in frozen])
+    selected = await describe_topics(source, lambda each: config.selects_topic(each.name))
+    frozen, report = plans.plan_cancellation(config.name, selected, topics)
     mirrors = [] if destination is None else list((await namesakes(destination, frozen)).values())
-    if late := [
-        each.name for each in mirrors if each.mirror.state not in MIRROR_STATES or plans.is_cut(each)
-    ]:
-        raise MirrorOperationError(
-            f"it is too late to cancel, because the destination has promoted {listed(late)}",
-            advice="Run the interrupted command again to finish it. A switchover with --reverse then "
-            "moves the writers back.",
-        )
+    plans.check_not_promoted(mirrors)
     if not dry_run:
         if destination is not None:
             await apply(destination, mirrors, [change_to(TOPIC_MIRROR, each) for each in mirrors])
