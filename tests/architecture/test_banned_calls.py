@@ -45,6 +45,7 @@ EDGES = (
     "client/streamkeep/connect/workers/child.py",
     "client/streamkeep/mirror/kafka/",
     "client/streamkeep/queues/threads.py",
+    "client/streamkeep/serializers/registry/",
     "client/streamkeep/tables/sending.py",
     "common/streamkeep_common/client_log.py",
     "cli/streamctl/",

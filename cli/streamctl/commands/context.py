@@ -154,8 +154,7 @@ def add(
     if is_used:
         note(f"Context '{name}' is in use.")
     else:
-        use = f"`streamctl context use {shlex.quote(name)}`"
-        note(f"Added context '{name}'. Switch to it with {use}.")
+        note(f"Added context '{name}'. Switch to it with `streamctl context use {shlex.quote(name)}`.")
     if invocation.is_data:
         emit(invocation, _fields(change.contexts, change.contexts.by_name[name]))
 

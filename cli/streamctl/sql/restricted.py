@@ -86,9 +86,8 @@ async def run_query(
     if len(sql) > MAX_QUERY_CHARACTERS:
         raise CommandError(f"the query has more than {MAX_QUERY_CHARACTERS:,} characters", ExitCode.USAGE)
     with tempfile.TemporaryDirectory(prefix="streamctl-sql-") as folder:
-        request = Request(
-            sql, bootstrap, dict(security), folder, max_rows, memory_bytes, on_error, dict(registry or {})
-        )
+        limits = max_rows, memory_bytes
+        request = Request(sql, bootstrap, dict(security), folder, *limits, on_error, dict(registry or {}))
         try:
             message = msgspec.json.encode(request)
         except UnicodeEncodeError:

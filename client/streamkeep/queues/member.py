@@ -85,12 +85,7 @@ class QueueMember:
         self.on_jobs_lost: Callable[[], None] | None = None
         self._definition = definition
         self._decoder = decoder
-        self._request = JoinGroup(
-            group=queue,
-            queue=queues_pb2.JoinQueue(definition=definition),
-            session_timeout_ms=options.session_timeout_ms or 0,
-            client_id=(options.client_id or Path(sys.argv[0]).name)[:MAX_GROUP_NAME],
-        )
+        self._request = _join_request(queue, definition, options)
         self._session = MemberSession(client, self._request, self, extension=self)
         self._writer = LetterWriter(client, queue, definition.dead_letters)
         self._settlements = Settlements()
@@ -572,6 +567,15 @@ class _Demand:
         self._prefetch = 0
         if not self._prefetches:
             self._base = started + self.awaited
+
+
+def _join_request(queue: str, definition: queues_pb2.QueueDefinition, options: QueueOptions) -> JoinGroup:
+    return JoinGroup(
+        group=queue,
+        queue=queues_pb2.JoinQueue(definition=definition),
+        session_timeout_ms=options.session_timeout_ms or 0,
+        client_id=(options.client_id or Path(sys.argv[0]).name)[:MAX_GROUP_NAME],
+    )
 
 
 def _check_not_lost(jobs: Sequence[AnyJob]) -> None:
