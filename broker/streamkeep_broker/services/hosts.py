@@ -29,7 +29,7 @@ from streamkeep_broker.transactions.markers import MarkerSender
 from streamkeep_common.access.control import AccessControl
 from streamkeep_common.image import GROUPS_FEATURE_LEVEL, TRANSACTIONS_FEATURE_LEVEL, ClusterImage
 from streamkeep_common.methods import LIST_OFFSETS
-from streamkeep_common.seams import Clock, Network, Service
+from streamkeep_common.seams import Clock, Network
 from streamkeep_common.seams.network import UnaryHandler, UnaryMethod
 from streamkeep_common.settings import BrokerSettings
 
@@ -75,17 +75,23 @@ class Hosts:
         )
         self._offsets_topic = topic(self.groups, barrier_key=BARRIER_KEY)
         self._transactions_topic = topic(self.transactions, barrier_key=b"")
+        self._assemble_services(access, leadership_check)
 
+    def _assemble_services(self, access: AccessControl, leadership_check: LeadershipCheck) -> None:
+        """Create the services through which clients and other brokers reach the two hosts."""
         self.group_service = GroupsService(self.groups, access.throttling)
         self.transaction_requests = TransactionsService(
             self.transactions,
             image=lambda: self._peers.image,
-            max_timeout_ms=settings.transaction_max_timeout_ms,
+            max_timeout_ms=self._settings.transaction_max_timeout_ms,
         )
-        self.transaction_service = self._transaction_service()
+        participants = ParticipantsService(
+            partitions=self._partitions, groups=self.groups, hosts=self.transaction_calls
+        )
+        self.transaction_service = transaction_service(self.transaction_requests, participants)
         self.lag_monitor = LagMonitor(self.groups, self._peers)
         self.restore_point_service = RestorePointsService(
-            self._peers, self.groups, self.transactions, leadership_check, clock
+            self._peers, self.groups, self.transactions, leadership_check, self._clock
         ).service()
 
     def background_work(self) -> list[Coroutine[Any, Any, None]]:
@@ -156,14 +162,6 @@ class Hosts:
             on_failure=on_failure,
         )
         return TransactionHost(environment)
-
-    def _transaction_service(self) -> Service:
-        return transaction_service(
-            self.transaction_requests,
-            ParticipantsService(
-                partitions=self._partitions, groups=self.groups, hosts=self.transaction_calls
-            ),
-        )
 
     def _local_handler(self, method: UnaryMethod[Any, Any]) -> UnaryHandler:
         """Return the handler for a call that this broker makes to itself."""
