@@ -35,9 +35,12 @@ LEAVE_EPOCH = -1
 STATIC_LEAVE_EPOCH = -2
 """The epoch with which a static member leaves temporarily and keeps its partitions."""
 
-INTERVAL_MS = 1_000
-RECONCILING_INTERVAL_MS = 100
-"""The heartbeat interval of a member that does not own its target assignment yet."""
+INTERVAL_MS = 2_000
+RECONCILING_INTERVAL_MS = 500
+"""The heartbeat interval of a member that does not own its target assignment yet.
+
+librdkafka also uses the interval as its request timeout, so it must leave time for a replicated write.
+"""
 
 _logger = logging.getLogger(__name__)
 

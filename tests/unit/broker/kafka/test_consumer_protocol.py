@@ -67,14 +67,14 @@ async def test_a_partition_moves_only_after_its_owner_has_released_it(_world, cl
     first, second = await RawConsumer(client, GROUP, "a").start(), RawConsumer(client, GROUP, "", version=0)
     first_epoch = first.epoch
     assert (await second.join(), await first.send(), await second.send()) == (0, 0, 0)
-    assert (len(first.partitions), second.partitions, second.interval_ms) == (1, [], 100)
+    assert (len(first.partitions), second.partitions, second.interval_ms) == (1, [], 500)
     assert await listed(client) == {GROUP: ("consumer", "Reconciling")}
     assert await listed(client, 4) == {GROUP: ("", "PreparingRebalance")}
     assert await first.commit(0, 1) == [0, 0]
 
     assert (await first.acknowledge(), await second.send(), await second.acknowledge()) == (0, 0, 0)
     (kept,), (moved,) = first.partitions, second.partitions
-    assert (kept + moved, second.interval_ms) == (1, 1_000)
+    assert (kept + moved, second.interval_ms) == (1, 2_000)
     assert await first.commit(kept, moved, epoch=first_epoch) == [0, ErrorCode.STALE_MEMBER_EPOCH]
     assert await second.commit(moved, epoch=first_epoch) == [ErrorCode.STALE_MEMBER_EPOCH]
     assert await first.commit(kept, epoch=99) == [ErrorCode.STALE_MEMBER_EPOCH]
