@@ -189,6 +189,24 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations: {summary: "a failover of link {{ $labels.link }} would lose the last {{ $value | humanizeDuration }}"}
+  - alert: StreamkeepMirrorTopicNeedsAttention
+    expr: >-
+      max by (namespace, link, state) (
+        streamkeep_mirror_link_topics{state!~"copying|promoted"}
+      ) > 0
+    for: 2m
+    labels: {severity: warning}
+    annotations: {summary: "link {{ $labels.link }} has {{ $value }} topics in the state {{ $labels.state }}"}
+  - alert: StreamkeepMirrorSourceLostRecords
+    expr: >-
+      max_over_time((
+        max by (namespace, link, topic) (streamkeep_mirror_link_holes + streamkeep_mirror_link_cuts)
+        > max by (namespace, link, topic) (
+          streamkeep_mirror_link_holes offset 1m + streamkeep_mirror_link_cuts offset 1m
+        )
+      )[15m:1m])
+    labels: {severity: warning}
+    annotations: {summary: "link {{ $labels.link }} has skipped or cut records of topic {{ $labels.topic }}"}
 
 - name: streamkeep-security
   rules:

@@ -128,10 +128,10 @@ def common_end(checkpoint: MirrorCheckpoint, end_offset: int, source_epoch: int,
 
 
 def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
-    """Return the checkpoint that announces a cut."""
+    """Return the checkpoint that announces a cut. A cut that only jumps over a gap is not counted."""
     changed = _copy(checkpoint)
     changed.pending_cut.CopyFrom(cut)
-    changed.cuts += has_records(checkpoint)
+    changed.cuts += not (cut.kind == CUT_RESTART and cut.offset > 0)
     return changed
 
 

@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from streamkeep.admin.admin import Admin
 from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_settings, create_mirror
 from streamkeep.mirror import planning
+from streamkeep.mirror.checkpoints import MAX_ERROR_BYTES
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.destination import Destination
 from streamkeep.mirror.group_offsets import commit_groups
@@ -86,9 +87,10 @@ class Leader:
         except ClusterMismatchError:
             raise
         except StreamkeepError as error:
+            why = (error.message or str(error))[:MAX_ERROR_BYTES]
             if what not in self._errors:
-                _logger.warning("cannot %s: %s", what, error.message or error)
-            self._errors[what] = error.message or str(error)
+                _logger.warning("cannot %s: %s", what, why)
+            self._errors[what] = why
         else:
             self._errors.pop(what, None)
 
@@ -167,6 +169,7 @@ class Leader:
 
     async def _store_points(self) -> None:
         check_s, status_due_s = ROUND_S, float("-inf")
+        known: dict[TopicPartition, Progress] = {}
         while True:
             if await self._has_point.wait(check_s if self._pending else ROUND_S):
                 check_s = FIRST_CHECK_S
@@ -176,12 +179,14 @@ class Leader:
             progress: dict[TopicPartition, Progress] = {}
             async with self._job("read the mirrors' progress"):
                 progress = await self._read_progress(mirrors)
+            # The status keeps a partition's counts while its progress cannot be read.
+            known = {each: found for each, found in (known | progress).items() if each.topic in mirrors}
             records: dict[str, Message] = {}
             if (complete := self._pending.pop_complete(progress)) is not None:
                 parts = stored_points(complete, mirrors, self._config.selects_group)
                 records = {POINT + topic: each for topic, each in parts.items()}
             if records or self._clock.monotonic() >= status_due_s:
-                await self._write({**records, STATUS: self._status(progress)})
+                await self._write({**records, STATUS: self._status(known)})
                 status_due_s = self._clock.monotonic() + 1.5 * ROUND_S
                 self._has_stored.set()
 

@@ -221,7 +221,7 @@ class Link:
         return 0.0
 
     def on_assignment(self, leaving: list[TopicPartition], stays: list[TopicPartition]) -> None:
-        assert not stays, "revoked partitions are released at once"
+        assert not stays, "revoked partitions are released immediately"
         self._stop(leaving)
         self._session.release(leaving)
         for each in self._session.membership.gain():

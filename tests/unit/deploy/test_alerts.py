@@ -76,6 +76,13 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepQueueAtLimit": {f"streamkeep_queue_at_limit{{{QUEUE}}}": "1"},
     "StreamkeepQueueJobStuck": {f"streamkeep_queue_oldest_lease_seconds{{{QUEUE}}}": "4000"},
     "StreamkeepMirrorLagging": {f'streamkeep_mirror_lag_seconds{{{LABELS}, link="l"}}': "45"},
+    "StreamkeepMirrorTopicNeedsAttention": {
+        f'streamkeep_mirror_link_topics{{{LABELS}, link="l", state="source-gone"}}': "1"
+    },
+    "StreamkeepMirrorSourceLostRecords": {
+        f'streamkeep_mirror_link_holes{{{LABELS}, link="l", topic="t"}}': "rising",
+        f'streamkeep_mirror_link_cuts{{{LABELS}, link="l", topic="t"}}': "0",
+    },
     "StreamkeepCertificateExpiresSoon": {EXPIRY: str(13 * DAY_S)},
     "StreamkeepCertificateAboutToExpire": {EXPIRY: str(DAY_S)},
     "StreamkeepTlsFilesRejected": {f'streamkeep_tls_files_rejected{{{LABELS}, listener="default"}}': "1"},
