@@ -11,7 +11,7 @@ import multiprocessing
 import os
 import threading
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 
 from streamkeep import StreamkeepError
 from streamkeep.blocking import Admin
@@ -24,6 +24,7 @@ FOLDER = WORK / "overload"
 OVERLOAD = 5
 RECOVERY_S = 10
 NORMAL_S = 10
+SAMPLE_WAIT_S = 60
 NOISE = 3
 """Latency counts as normal up to this multiple of what it was before."""
 MAX_BROKER_MIB = 400
@@ -66,7 +67,7 @@ class Watcher(threading.Thread):
         self.peak_mib = 0.0
         self.first, self.last = {}, {}
         self._cluster = cluster
-        self._is_over = threading.Event()
+        self._has_sample, self._is_over = threading.Event(), threading.Event()
 
     def run(self):
         with Admin(self._cluster.bootstrap) as admin:
@@ -75,11 +76,12 @@ class Watcher(threading.Thread):
                 with suppress(StreamkeepError):  # the next sample shows the same changes
                     for topic in admin.describe_topics():
                         self.last |= {(topic.name, each.partition): each for each in topic.partitions}
+                        self._has_sample.set()
 
     def begin_counting(self):
+        if not self._has_sample.wait(SAMPLE_WAIT_S):
+            raise SystemExit(f"the cluster did not describe the workload's topic within {SAMPLE_WAIT_S} s")
         self.first = dict(self.last)
-        if not self.first:
-            raise SystemExit("the cluster did not describe the workload's topic")
 
     def changes(self, epoch):
         return sum(getattr(self.last[key], epoch) - getattr(each, epoch) for key, each in self.first.items())
@@ -92,18 +94,20 @@ class Watcher(threading.Thread):
 def run_trial(cluster, watcher, rate, seconds):
     phases = [(rate, WARM_S, NORMAL_S), (OVERLOAD * rate, 0, seconds), (rate, RECOVERY_S, NORMAL_S)]
     results = []
-    for name, result in zip(("before", "overload", "after"), run_phases(cluster, phases), strict=True):
-        print(f"{name:8} {result}", flush=True)
-        results.append(result)
-        if name == "before":
-            watcher.begin_counting()
+    with closing(run_phases(cluster, phases)) as workload:
+        for name, result in zip(("before", "overload", "after"), workload, strict=True):
+            print(f"{name:8} {result}", flush=True)
+            results.append(result)
+            if name == "before":
+                watcher.begin_counting()
     slowdown = results[-1].p50_ms / results[0].p50_ms
-    fenced = sum(log.read_text().count("is fenced") for log in FOLDER.glob("*/coordinator-*.log"))
+    logged = [line for log in FOLDER.glob("*/coordinator-*.log") for line in log.read_text().splitlines()]
+    fenced = [line for line in logged if "is fenced" in line]
     elections = watcher.changes("leader_epoch")
     missing = sum(each.missing for each in results)
-    print(f"ISR or leader changes: {watcher.changes('partition_epoch')}")
+    print(f"ISR or leader changes: {watcher.changes('partition_epoch')}", *fenced, sep="\n")
     return {
-        f"brokers fenced: {fenced}": not fenced,
+        f"brokers fenced: {len(fenced)}": not fenced,
         f"leader changes: {elections}": not elections,
         f"records failed: {missing}": not missing,
         f"largest broker: {watcher.peak_mib:.0f} MiB": watcher.peak_mib < MAX_BROKER_MIB,

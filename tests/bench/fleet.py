@@ -8,6 +8,7 @@ Afterwards, drivers/fleet_waits.py times lone records, transaction commits and o
 import argparse
 import json
 import os
+import signal
 import subprocess
 from contextlib import ExitStack
 from typing import NamedTuple
@@ -66,8 +67,12 @@ def run_driver(system, driver, *arguments):
     kind = "kafka" if isinstance(system, Kafka) else "streamkeep"
     environment = {**os.environ, **system.variables} if isinstance(system, Release) else None
     command = [str(each) for each in (system.python, DRIVERS / driver, kind, system.bootstrap, *arguments)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as workload:
-        yield from map(json.loads, workload.stdout)
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment, process_group=0) as workload:
+        try:
+            yield from map(json.loads, workload.stdout)
+        except BaseException:  # Without its cluster, the workload would retry for minutes.
+            os.killpg(workload.pid, signal.SIGKILL)
+            raise
     if workload.returncode:
         raise SystemExit(f"{driver} failed with exit code {workload.returncode}")
 

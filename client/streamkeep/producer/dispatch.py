@@ -8,9 +8,9 @@ Pure. A closed batch is ready at once. All open batches become ready together, w
 A lone record is therefore sent in the same event loop iteration. Under load, records accumulate while
 responses are pending, as in Nagle's algorithm, and many callers share one request.
 
-The linger time is `linger_ms`, or half of the time for which requests currently queue at the broker if that
-is longer. A broker's cost depends on the number of batches, so fuller batches let an overloaded broker catch
-up, whereas a batch that is sent sooner would only wait there.
+The linger time is `linger_ms`, but grows while requests queue at the broker for more than `BUSY_S`. A
+broker's cost depends on the number of batches, so fuller batches let an overloaded broker catch up, whereas a
+batch that is sent sooner would only wait there.
 """
 
 from __future__ import annotations
@@ -24,8 +24,11 @@ from streamkeep.producer.batch import Batch
 MAX_BATCHES = 10_000
 """A broker closes the stream if a request has more batches than this."""
 
+BUSY_S = 0.1
+"""A broker is busy if a response takes this much longer than its quickest. Batches linger for half of any
+further delay.
+"""
 MAX_BUSY_LINGER_S = 1.0
-"""A busy broker extends the linger time to at most this."""
 
 
 class Sent(NamedTuple):
@@ -129,8 +132,8 @@ class Dispatch:
             self._measured_sent_s = sent.sent_s
             round_trip_s = now_s - sent.sent_s
             self._shortest_round_trip_s = min(self._shortest_round_trip_s, round_trip_s)
-            queued_s = round_trip_s - self._shortest_round_trip_s
-            self._linger_s = max(self._configured_linger_s, min(queued_s / 2, MAX_BUSY_LINGER_S))
+            excess_s = round_trip_s - self._shortest_round_trip_s - BUSY_S
+            self._linger_s = max(self._configured_linger_s, min(excess_s / 2, MAX_BUSY_LINGER_S))
 
     def take_unanswered(self) -> list[Sent]:
         """Remove and return all batches in flight, after the stream has ended."""

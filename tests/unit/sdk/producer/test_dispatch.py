@@ -45,7 +45,8 @@ def linger_of(dispatch: Dispatch, queue: PartitionQueue) -> float:
     ("round_trips_s", "linger_s"),
     [
         pytest.param([0.3, 0.3], 0.005, id="distant but idle"),
-        pytest.param([0.1, 0.5], 0.2, id="busy"),
+        pytest.param([0.1, 0.19], 0.005, id="a slow flush"),
+        pytest.param([0.1, 0.6], 0.2, id="busy"),
         pytest.param([0.1, 9.0], MAX_BUSY_LINGER_S, id="overloaded"),
         pytest.param([0.1, 9.0, 0.1], 0.005, id="recovered"),
     ],
