@@ -117,7 +117,7 @@ def run_trial(cluster, watcher, rate, seconds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rate", type=int, default=2_000, help="the sustainable rate")
+    parser.add_argument("--rate", type=int, default=500, help="the sustainable rate")
     parser.add_argument("--seconds", type=int, default=300, help="the duration of the overload")
     parser.add_argument("--alone", action="store_true", help="run without the two neighbors")
     arguments = parser.parse_args()

@@ -67,7 +67,9 @@ def run_driver(system, driver, *arguments):
     kind = "kafka" if isinstance(system, Kafka) else "streamkeep"
     environment = {**os.environ, **system.variables} if isinstance(system, Release) else None
     command = [str(each) for each in (system.python, DRIVERS / driver, kind, system.bootstrap, *arguments)]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment, process_group=0) as workload:
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, text=True, env=environment, process_group=0
+    ) as workload:
         try:
             yield from map(json.loads, workload.stdout)
         except BaseException:  # Without its cluster, the workload would retry for minutes.

@@ -28,7 +28,7 @@ BUSY_S = 0.1
 """A broker is busy if a response takes this much longer than its quickest. Batches linger for half of any
 further delay.
 """
-MAX_BUSY_LINGER_S = 1.0
+MAX_BUSY_LINGER_S = 5.0
 
 
 class Sent(NamedTuple):

@@ -96,7 +96,7 @@ class Producer(Generic[K, V]):
                     are sent unchanged, at no cost.
     interceptors    `ProducerInterceptor`s, which see every record before it is encoded, and its outcome.
     linger_ms       how long a batch waits for more records while earlier requests are in flight. An idle
-                    broker is sent records immediately (default 5).
+                    broker is sent records immediately, and an overloaded one less often (default 5).
     batch_bytes     the size at which a batch is sent; at most 1 MiB (default).
     buffer_bytes    how many unacknowledged bytes may be buffered before `send` waits (default 64 MiB).
     compression     the codec for batches: "none" (default), "gzip", "snappy", "lz4" or "zstd".

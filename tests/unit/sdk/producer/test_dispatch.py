@@ -47,7 +47,7 @@ def linger_of(dispatch: Dispatch, queue: PartitionQueue) -> float:
         pytest.param([0.3, 0.3], 0.005, id="distant but idle"),
         pytest.param([0.1, 0.19], 0.005, id="a slow flush"),
         pytest.param([0.1, 0.6], 0.2, id="busy"),
-        pytest.param([0.1, 9.0], MAX_BUSY_LINGER_S, id="overloaded"),
+        pytest.param([0.1, 19.0], MAX_BUSY_LINGER_S, id="overloaded"),
         pytest.param([0.1, 9.0, 0.1], 0.005, id="recovered"),
     ],
 )
