@@ -137,7 +137,9 @@ async def _find(partition: Partition, item: ListOffsetsPartition, isolation: int
     committed = isolation == READ_COMMITTED
     if item.position == LATEST:
         end_offset = log.last_stable_offset if committed else log.high_watermark
-        may_end_empty = end_offset <= max(log.transactions.markers_end, log.compacted.dropped_end)
+        # Compaction keeps a log's last record unless it drops a tombstone, but a mirror also skips offsets.
+        emptied_end = log.compacted.dropped_end if partition.mirror is None else log.compacted.compacted_end
+        may_end_empty = end_offset <= max(log.transactions.markers_end, emptied_end)
         if isolation == ISOLATION_UNSPECIFIED and may_end_empty:
             end_offset = await _before_trailing_markers(log, end_offset)
         return FoundOffset(end_offset, -1, log.leader_epochs.at(end_offset - 1))

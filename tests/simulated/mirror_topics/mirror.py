@@ -12,6 +12,7 @@ from streamkeep_common.records.frame import stamp
 from streamkeep_common.records.markers import marker_batch
 from streamkeep_common.seams import RpcError
 from streamkeep_proto.v1.broker_pb2 import (
+    READ_UNCOMMITTED,
     DescribeLogDirsRequest,
     ListOffsetsRequest,
     PartitionBatch,
@@ -192,10 +193,11 @@ class Topic:
             ends = await consumer.end_offsets([(self.name, 0)])
             return {record.offset: record.value async for record in consumer.records(until=ends)}
 
-    async def offset(self, position):
+    async def offset(self, position, isolation=READ_UNCOMMITTED):
         async def attempt():
             request = ListOffsetsRequest(
-                partitions=[{"topic_id": (await self.info()).topic_id, "position": position}], isolation=1
+                partitions=[{"topic_id": (await self.info()).topic_id, "position": position}],
+                isolation=isolation,
             )
             (listed,) = (await self._call(await self.leader(), methods.LIST_OFFSETS, request)).offsets
             raise_if_error(listed.error)

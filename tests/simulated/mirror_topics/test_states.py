@@ -8,7 +8,7 @@ from streamkeep.routing import group_host
 from streamkeep_common import methods
 from streamkeep_common.records import Codec
 from streamkeep_common.records.frame import produced_values, records_crc
-from streamkeep_proto.v1.broker_pb2 import COMPACTED_END, EARLIEST, LATEST
+from streamkeep_proto.v1.broker_pb2 import COMPACTED_END, EARLIEST, ISOLATION_UNSPECIFIED, LATEST
 from streamkeep_proto.v1.errors_pb2 import STALE_MIRROR_VERSION, UNKNOWN_MIRROR_VERSION
 from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest
 from streamkeep_proto.v1.metadata_pb2 import (
@@ -195,6 +195,7 @@ async def test_a_promoting_topic_aborts_its_open_transactions_and_skips_offsets(
         result = await writer.push(abort_open_transactions=True, skip_to_offset=10_000_000)
         assert result.end_offset == result.last_stable_offset == 10_000_000
     await topic.promote(10_000_000)
+    assert await topic.offset(LATEST, ISOLATION_UNSPECIFIED) == 2, "an old consumer waits for a record"
     assert await topic.produce(batch_of([b"new"], producer_id=5)) == 10_000_000
     assert await topic.read() == {1: b"plain", 10_000_000: b"new"}
 
