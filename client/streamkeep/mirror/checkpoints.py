@@ -101,14 +101,17 @@ def before_append(
     return changed
 
 
-def may_have_missed_tombstones(checkpoint: MirrorCheckpoint, now: CopyStart, retention_ms: int) -> bool:
+def may_have_missed_tombstones(
+    checkpoint: MirrorCheckpoint, now: CopyStart, retention_ms: int, *, lag_ms: int | None
+) -> bool:
     """Return whether the mirror may hold a record whose tombstone or marker the source has since dropped.
 
     Call this when a fetched frame lacks tombstones, with the current state of the source. A replica drops a
-    tombstone `retention_ms` after it has removed the records that the tombstone deletes. A copy is therefore
-    safe if it came from one leader, and was faster than that or saw no compaction.
+    tombstone `retention_ms` after it has removed the records that the tombstone deletes. A mirror is therefore
+    safe if it lags less than that (`lag_ms` is the age of its stored point). It is also safe if it was copied
+    from one leader, either in less than that time or while compaction did not advance.
     """
-    if not has_records(checkpoint):
+    if not has_records(checkpoint) or (lag_ms is not None and 0 <= lag_ms < retention_ms):
         return False
     start = checkpoint.copy_start
     is_recent = 0 <= now.time_ms - start.time_ms < retention_ms

@@ -293,7 +293,11 @@ class _Attempt:
 
     async def _check_for_missed_tombstones(self, now: CopyStart) -> None:
         retention_ms = int(self._setting("delete_retention_ms"))
-        if checkpoints.may_have_missed_tombstones(self._checkpoint, now, retention_ms):
+        stored, lag_ms = self._destination.state.point_of(self._mirror), None
+        point = point_of_partition(stored, self._mirror, self._topic_partition.partition)
+        if stored is not None and point is not None:
+            lag_ms = now.time_ms - stored.asked_ms
+        if checkpoints.may_have_missed_tombstones(self._checkpoint, now, retention_ms, lag_ms=lag_ms):
             _logger.warning(
                 "copying %s again from its start, because the source has dropped tombstones or transaction "
                 "markers that were not copied",

@@ -77,14 +77,16 @@ def test_a_hole_is_counted_once_even_if_the_link_restarts_before_filling_it():
     ("time_ms", "leader_epoch", "compacted_end", "is_unsafe"),
     [(999, 3, 80, False), (5_000, 3, 50, False), (1_000, 3, 80, True), (1, 4, 50, True)],
 )
-def test_dropped_tombstones_are_harmless_only_in_a_quick_or_undisturbed_copy_from_one_leader(
+def test_dropped_tombstones_are_harmless_only_with_little_lag_or_in_a_quick_or_undisturbed_first_copy(
     time_ms, leader_epoch, compacted_end, is_unsafe
 ):
     checkpoint = copied([1])
     checkpoint.copy_start.CopyFrom(CopyStart(leader_epoch=3, compacted_end=50))
     now = CopyStart(time_ms=time_ms, leader_epoch=leader_epoch, compacted_end=compacted_end)
-    assert checkpoints.may_have_missed_tombstones(checkpoint, now, 1_000) == is_unsafe
-    assert not checkpoints.may_have_missed_tombstones(MirrorCheckpoint(), now, 1_000)
+    assert checkpoints.may_have_missed_tombstones(checkpoint, now, 1_000, lag_ms=None) == is_unsafe
+    assert checkpoints.may_have_missed_tombstones(checkpoint, now, 1_000, lag_ms=1_000) == is_unsafe
+    assert not checkpoints.may_have_missed_tombstones(checkpoint, now, 1_000, lag_ms=999)
+    assert not checkpoints.may_have_missed_tombstones(MirrorCheckpoint(), now, 1_000, lag_ms=None)
 
 
 @pytest.mark.parametrize(
