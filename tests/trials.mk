@@ -1,6 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
-	connect-verify connect-playground kafka-differential kafka-transactions kafka-debezium kafka-migration security allocations tables interop fuzz kafka-fuzz mutants
+	connect-verify connect-playground kafka-differential kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -66,6 +66,10 @@ kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers thro
 
 kafka-migration: setup ## Groups that have read half a topic in Kafka continue on Streamkeep (RECORDS)
 	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),200000)
+
+# ONLY is any of sarama, kafkajs, franz-go-groups, franz-go-txn, spark, mirrormaker, apicurio, kafka-streams and flink.
+kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, and Go and Node clients (ONLY)
+	@$(BIN)/python -m tests.ecosystem.trial $(ONLY)
 
 kafka-debezium: setup ## Two Kafka Connect workers run Debezium on PostgreSQL, through kills
 	tests/connectors/servers.sh postgresql
