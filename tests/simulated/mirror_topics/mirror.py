@@ -62,10 +62,10 @@ def marker(offset, producer_id, producer_epoch, *, commit):
     return framed(marker_batch(producer_id, producer_epoch, commit=commit, now_ms=1_000), offset)
 
 
-def compacted(first, end, offset, key, value):
+def compacted(first, end, offset, key, value, *, flags=0):
     """A frame that the source has compacted down to one record."""
     record = {"offsets": [offset], "keys": [key], "values": [value], "timestamps_ms": [1_000]}
-    return compacted_frame(first, end, Stamp(SOURCE_EPOCH, 1_000), **record)
+    return compacted_frame(first, end, Stamp(SOURCE_EPOCH, 1_000, flags), **record)
 
 
 async def eventually(attempt):

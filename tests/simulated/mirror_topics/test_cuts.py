@@ -9,6 +9,7 @@ import pytest
 from streamkeep import errors
 from streamkeep_broker.log import log_rebuilder
 from streamkeep_broker.log.full_truncation import order_full_truncation
+from streamkeep_common.records.frame import TOMBSTONES_DROPPED
 from streamkeep_proto.v1.broker_pb2 import EARLIEST, LATEST
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_DIVERGED,
@@ -300,4 +301,24 @@ async def test_a_compacted_frame_that_was_never_replicated_is_neither_committed_
     with patch.object(log_rebuilder, "order_full_truncation", wraps=order_full_truncation) as emptied:
         await stage.cluster.start_broker(leader)
         assert await topic.in_sync() == 5
+    assert not emptied.called
+
+
+@staged(brokers=3)
+async def test_an_in_sync_follower_keeps_its_log_although_the_source_has_dropped_tombstones(stage):
+    async def leader_has_the_frame():
+        assert (await topic.replica(leader)).log_end_offset == 20
+
+    topic = await Topic.mirror(stage, **COMPACTED)
+    writer = await topic.subscribe()
+    await writer.push(updates(0, 5))
+    leader, (follower, _) = await topic.leader(), await topic.followers()
+    stage.cluster.fabric.cut(f"broker-{leader}", f"broker-{follower}")
+    await writer.send(compacted(5, 20, 19, b"k", b"v", flags=TOMBSTONES_DROPPED))
+    await eventually(leader_has_the_frame)
+    await topic.alter()
+    await stage.sleep(0.1)
+    with patch.object(log_rebuilder, "order_full_truncation", wraps=order_full_truncation) as emptied:
+        stage.cluster.fabric.heal()
+        assert await topic.in_sync() == 20
     assert not emptied.called
