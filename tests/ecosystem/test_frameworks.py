@@ -41,8 +41,8 @@ def test_faststream_consumes_and_publishes(dev):
 def test_quix_streams_restores_its_state_from_the_changelog(dev, tmp_path):
     dev.shell(".venv/bin/streamctl topic create orders --partitions 2")
     write(dev, "orders", {"amount": 1}, {"amount": 2}, key="ann")
-    run(dev, "quix_app.py", tmp_path / "first", "2")
+    run(dev, "quix_app.py", tmp_path / "first", "2", "exactly-once")
     write(dev, "orders", {"amount": 4}, key="ann")
-    run(dev, "quix_app.py", tmp_path / "empty", "1")
+    run(dev, "quix_app.py", tmp_path / "empty", "1", "at-least-once")
 
     assert read(dev, "totals") == [{"total": 1}, {"total": 3}, {"total": 7}]

@@ -1,4 +1,7 @@
-"""A stateful Quix Streams application that sums orders by customer: quix_app.py BOOTSTRAP STATE COUNT."""
+"""A stateful Quix Streams application that sums orders by customer.
+
+Usage: quix_app.py BOOTSTRAP STATE COUNT GUARANTEE
+"""
 
 import sys
 
@@ -10,7 +13,13 @@ def add(order, state):
     return {"total": state.get("total")}
 
 
-bootstrap, state_dir, count = sys.argv[1:]
-app = Application(bootstrap, consumer_group="totals", auto_offset_reset="earliest", state_dir=state_dir)
+bootstrap, state_dir, count, guarantee = sys.argv[1:]
+app = Application(
+    bootstrap,
+    consumer_group="totals",
+    auto_offset_reset="earliest",
+    state_dir=state_dir,
+    processing_guarantee=guarantee,
+)
 app.dataframe(app.topic("orders")).apply(add, stateful=True).to_topic(app.topic("totals"))
 app.run(count=int(count))
