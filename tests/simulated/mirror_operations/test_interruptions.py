@@ -8,6 +8,7 @@ import itertools
 
 import pytest
 
+from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import DEFAULT_SKIP, MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
@@ -107,3 +108,14 @@ async def test_a_killed_switchover_can_be_finished_or_cancelled(regions):
         if not was_killed:
             break
     assert changes > 8
+
+
+@in_two_regions
+async def test_a_drill_clears_away_what_killed_drills_have_left(regions):
+    """Each drill begins by deleting its scratch topics, so a sample of the places to kill it is enough."""
+    config, _ = await mirrored(regions)
+    for changes in (20, 60, 100):
+        assert await run_and_kill(regions, drill, config, changes)
+    assert (await regions.operate(drill, config)).findings == []
+    for side in (regions.east, regions.west):
+        assert [each.name for each in await side.admin.list_topics() if "drill" in each.name] == []

@@ -31,6 +31,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     AuthorizationFailedError,
     GroupNotEmptyError,
+    StreamkeepError,
     UnknownGroupError,
     UnknownTopicError,
 )
@@ -38,6 +39,7 @@ from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 _PARTITIONS: Final = 2
+_CLEAN_UP_S: Final = 3.0
 _START_S: Final = 60.0
 """How long the scratch link may take to store a point. It may have to outwait that of an interrupted
 drill."""
@@ -176,6 +178,12 @@ class _Rehearsal:
             await self._fail_back(await self._fail_over())
         except MirrorOperationError as error:
             self._report.findings.append(f"the rehearsal failed: {error.message}")
+        except (StreamkeepError, asyncio.CancelledError):
+            # An abandoned scratch mirror would raise the lag alert. If this fails, the next drill deletes it.
+            with suppress(StreamkeepError, TimeoutError):
+                async with asyncio.timeout(_CLEAN_UP_S):
+                    await self._clean_up()
+            raise
         await self._clean_up()
 
     async def _fail_over(self) -> list[int]:
