@@ -1,6 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
-	connect-verify connect-playground kafka-differential kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants
+	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -70,6 +70,10 @@ kafka-migration: setup ## Groups that have read half a topic in Kafka continue o
 # ONLY is any of sarama, kafkajs, franz-go-groups, franz-go-txn, spark, mirrormaker, apicurio, kafka-streams and flink.
 kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, and Go and Node clients (ONLY)
 	@$(BIN)/python -m tests.ecosystem.trial $(ONLY)
+
+kafka-mixed-group: setup ## Java, librdkafka and SDK consumers share a group while its host is killed (ROUNDS)
+	$(BIN)/python -m tests.support.kafka.java
+	ROUNDS=$(or $(ROUNDS),12) $(BIN)/pytest -q -s tests/ecosystem/test_mixed_group.py
 
 kafka-debezium: setup ## Two Kafka Connect workers run Debezium on PostgreSQL, through kills
 	tests/connectors/servers.sh postgresql
