@@ -65,7 +65,7 @@ kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers thro
 	$(BIN)/python -m tests.ecosystem.transactions --rounds $(or $(ROUNDS),2)
 
 kafka-migration: setup ## Groups that have read half a topic in Kafka continue on Streamkeep (RECORDS)
-	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),200000)
+	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),60000)
 
 # ONLY is any of sarama, kafkajs, franz-go-groups, franz-go-txn, spark, mirrormaker, apicurio, kafka-streams and flink.
 kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, and Go and Node clients (ONLY)

@@ -63,14 +63,22 @@ def delete_beginning(address):
 
 
 def read_with_librdkafka(address, count, group="librdkafka"):
-    """Read `count` records as a group, commit, and return everything about them."""
+    """Read `count` records as a group, commit them, and return everything about them.
+
+    The commit names its offsets, so that it covers exactly the records that were returned.
+    """
     properties = {"bootstrap.servers": address, "group.id": group, "auto.offset.reset": "earliest"}
-    consumer, records = Consumer({**properties, "fetch.queue.backoff.ms": 10}), []
+    consumer, records = (
+        Consumer({**properties, "enable.auto.commit": False, "fetch.queue.backoff.ms": 10}),
+        [],
+    )
     consumer.subscribe([TOPIC])
     while len(records) < count and (each := consumer.poll(60)) is not None:
         assert each.error() is None, each.error()
         place = (each.partition(), each.offset())
         records.append((int(each.value()), *place, each.key(), each.timestamp(), each.headers()))
+    ends = {partition: offset + 1 for _, partition, offset, *_ in records}
+    consumer.commit(offsets=[TopicPartition(TOPIC, *each) for each in ends.items()], asynchronous=False)
     consumer.close()
     return records
 
@@ -130,6 +138,8 @@ def is_exact(client, numbers, wanted):
     missed, repeated = len(wanted - counts.keys()), counts.total() - len(counts)
     unexpected = len(counts.keys() - wanted)
     print(f"{client}: {counts.total():,} read, {missed} missed, {repeated} repeated, {unexpected} unexpected")
+    if missed:
+        print(f"  the first that were missed: {sorted(wanted - counts.keys())[:10]}")
     return not (missed or repeated or unexpected)
 
 

@@ -215,7 +215,7 @@ class _Consumer:
         if new:
             starts = [kafka.TopicPartition(*each, offsets[reader]) for each, reader in new.items()]
             self._consumer.incremental_assign(starts)
-            self._assigned |= new
+            self._assigned.update(new.items())
 
     def _poll(self, offsets: Mapping[KafkaReader, int]) -> dict[KafkaReader, _Fetched]:
         fetched: dict[KafkaReader, _Fetched] = {}
