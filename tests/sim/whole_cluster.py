@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,6 +12,7 @@ from streamkeep_broker.broker import Broker
 from streamkeep_common.server.metrics import Metrics
 from streamkeep_common.settings import BrokerSettings, CoordinatorSettings
 from streamkeep_coordinator.coordinator import Coordinator
+from tests.sim.clock import EPOCH_MS
 from tests.sim.disk import SimDisk
 from tests.sim.simulation import Machine, Simulation
 
@@ -22,7 +24,9 @@ class SimHost:
 
     def __init__(self, simulation: Simulation, name: str) -> None:
         self.name = name
-        self.disk = SimDisk(simulation.rng(f"{name}/disk"))
+        self.disk = SimDisk(
+            simulation.rng(f"{name}/disk"), now_ms=lambda: EPOCH_MS + int(simulation.loop.time() * 1000)
+        )
         self.machine: Machine | None = None
         self._simulation = simulation
 
@@ -92,6 +96,13 @@ class WholeCluster:
             await self.start_broker(number)
 
     async def start_coordinator(self, number: int = 1) -> None:
+        await self.launch_coordinator(number)
+
+    async def start_broker(self, number: int) -> None:
+        await self.launch_broker(number)
+
+    def launch_coordinator(self, number: int) -> asyncio.Task[None]:
+        """Start the coordinator's process. The returned task ends when the coordinator serves."""
         host = self.coordinators[number]
         machine = host.boot()
         members = [f"{each}@{member.name}:7101" for each, member in self.coordinators.items()]
@@ -108,9 +119,10 @@ class WholeCluster:
         def make() -> Coordinator:
             return machine.server(Coordinator, settings, host.disk, self.failures.append)
 
-        await machine.spawn(machine.process.call(make).start())
+        return machine.spawn(machine.process.call(make).start())
 
-    async def start_broker(self, number: int) -> None:
+    def launch_broker(self, number: int) -> asyncio.Task[None]:
+        """Start the broker's process. The returned task ends when the broker serves."""
         host = self.brokers[number]
         machine = host.boot()
         settings = BrokerSettings.of(
@@ -130,7 +142,7 @@ class WholeCluster:
         def make() -> Broker:
             return machine.server(Broker, settings, host.disk, self.failures.append, metrics)
 
-        await machine.spawn(machine.process.call(make).start())
+        return machine.spawn(machine.process.call(make).start())
 
     def client(self, machine: Machine | None = None) -> Client:
         """On a machine of its own, or on the one that all others share."""

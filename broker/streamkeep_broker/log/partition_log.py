@@ -194,6 +194,7 @@ class PartitionLog:
         "path",
         "producers",
         "settings",
+        "skipped_offsets",
         "topic",
         "topic_id",
     )
@@ -214,6 +215,8 @@ class PartitionLog:
     """Whether the log is a copy from another cluster. Retention limits do not apply to such a log."""
     compaction_limit: int
     """The offset below which a mirror may be compacted. The records above it may be cut by a failover."""
+    skipped_offsets: range
+    """The offsets that the latest failover filled with empty batches."""
     leader_epochs: LeaderEpochs
     producers: ProducerStates
     is_disk_behind: Callable[[], bool]
@@ -251,6 +254,7 @@ class PartitionLog:
         self.cleaning = CleaningState()
         self.is_mirror = False
         self.compaction_limit = 0
+        self.skipped_offsets = range(0)
         self.is_disk_behind = is_disk_behind
         self._disk = disk
         self._files = files
@@ -666,7 +670,7 @@ class PartitionLog:
         if not self._defects and not self._refused and not self.cleaning.is_swapping:
             count = count_unneeded(
                 self._segments.all,
-                self._segments.largest_timestamp_ms,
+                self._retained_since_ms,
                 now_ms=now_ms,
                 log_start_offset=self.log_start_offset,
                 high_watermark=self.high_watermark,
@@ -679,6 +683,19 @@ class PartitionLog:
         self._raise_log_start(self._segments.all[0].base_offset)
         self._forget_aborted()
         return removed
+
+    def _retained_since_ms(self, number: int) -> int:
+        """Return the time from which retention measures the age of the segment at index `number`.
+
+        Skipped offsets have no timestamps, so they age from when they were written. Deleting them at once
+        would move the log start past the offsets of groups that have missed no record.
+        """
+        segment, skipped = self._segments.all[number], self.skipped_offsets
+        largest_ms = self._segments.largest_timestamp_ms(number)
+        has_skipped = max(segment.base_offset, skipped.start) < min(segment.next_offset, skipped.stop)
+        if has_skipped or (largest_ms == NO_TIMESTAMP and self.cut_epoch is not None):
+            return max(largest_ms, self._disk.modified_ms(segment.path))
+        return largest_ms
 
     def _raise_log_start(self, offset: int) -> None:
         if offset > self.log_start_offset:

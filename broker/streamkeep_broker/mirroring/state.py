@@ -17,6 +17,8 @@ class PartitionMirror(NamedTuple):
     record: MirrorRecord
     cuts: list[MirrorCut]
     promotion: MirrorPromotion | None
+    skipped_offsets: range
+    """The offsets between the records that the latest failover kept and those written after it."""
 
     @property
     def is_mirror(self) -> bool:
@@ -39,6 +41,7 @@ class MirrorIndex:
         self._record: MirrorRecord | None = None
         self._cuts: defaultdict[int, list[MirrorCut]] = defaultdict(list)
         self._promotions: dict[int, MirrorPromotion] = {}
+        self._branches: dict[int, int] = {}
 
     def find(self, topic: TopicImage, partition: int) -> PartitionMirror | None:
         """Return the partition's mirror state, or None if its topic has never been mirrored or frozen."""
@@ -48,9 +51,13 @@ class MirrorIndex:
         if record is not self._record:
             self._record, self._cuts = record, defaultdict(list)
             self._promotions = {each.partition: each for each in record.promotions}
+            self._branches = {each.partition: each.offset for each in record.branches}
             for cut in record.cuts:
                 self._cuts[cut.partition].append(cut)
-        return PartitionMirror(record, self._cuts[partition], self._promotions.get(partition))
+        promotion = self._promotions.get(partition)
+        end = 0 if promotion is None else promotion.offset
+        skipped = range(self._branches.get(partition, end), end)
+        return PartitionMirror(record, self._cuts[partition], promotion, skipped)
 
 
 def first_local_offset(promotion: MirrorPromotion, copied: EpochEnd) -> int:

@@ -213,6 +213,7 @@ class Partition:
             self.log.compaction_limit = 0  # a cut may have voided the restore point
         self.mirror = mirror
         self.log.is_mirror = mirror.is_mirror
+        self.log.skipped_offsets = mirror.skipped_offsets
 
     def _is_in_sync(self, image: PartitionImage, brokers: Mapping[int, BrokerImage]) -> bool:
         own = brokers.get(self._broker_id)

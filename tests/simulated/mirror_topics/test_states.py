@@ -182,6 +182,26 @@ async def test_retention_spares_a_mirror_until_it_is_promoted(stage):
     assert await topic.offset(EARLIEST) == 3
 
 
+@pytest.mark.parametrize("kept", [0, 3], ids=["empty", "expired records"])
+def test_skipped_offsets_are_retained_like_records_written_at_the_failover(kept):
+    """Otherwise a group that has read everything finds its offset below the log start."""
+
+    @staged(retention_check_ms="1000")
+    async def story(stage):
+        topic = await Topic.mirror(stage, retention_ms="5000")
+        await (await topic.subscribe()).push(numbered(0, kept))
+        await stage.sleep(6)
+        await topic.alter(TOPIC_PROMOTING, branches=[{"offset": kept}])
+        await (await topic.subscribe()).push(skip_to_offset=10_000_000)
+        await topic.promote(10_000_000)
+        await stage.sleep(3)
+        assert await topic.offset(EARLIEST) <= kept
+        await stage.sleep(5)
+        assert await topic.offset(EARLIEST) == 10_000_000
+
+    story()
+
+
 @staged()
 async def test_a_promoting_topic_aborts_its_open_transactions_and_skips_offsets(stage):
     topic = await Topic.mirror(stage)
