@@ -10,6 +10,7 @@ from tests.sim.classic import story as classic_story
 from tests.sim.groups import report as groups_report
 from tests.sim.groups import story as groups_story
 from tests.sim.kafka_transactions import story as kafka_transactions_story
+from tests.sim.mirroring import story as mirroring_story
 from tests.sim.programs import story as programs_story
 from tests.sim.queues import story as queues_story
 from tests.sim.quorum import report as quorum_report
@@ -34,6 +35,7 @@ WORLDS = {
     "kafka-transactions": SimulatedWorld(
         kafka_transactions_story.run_seed, kafka_transactions_story.REQUIRED
     ),
+    "mirroring": SimulatedWorld(mirroring_story.run_seed, mirroring_story.REQUIRED),
     "programs": SimulatedWorld(programs_story.run_seed, programs_story.REQUIRED),
     "queue-programs": SimulatedWorld(queues_story.run_programs_seed, queues_story.PROGRAMS_REQUIRED),
     "queues": SimulatedWorld(queues_story.run_seed, queues_story.REQUIRED),

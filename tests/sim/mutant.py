@@ -24,6 +24,8 @@ class Mutant:
     mistake: str
     break_it: Callable[[], AbstractContextManager[None]]
     look: Callable[[int], str]
+    first_seed: int = 0
+    """A seed that has caught the mutant, where the search begins. Later changes may make it take longer."""
 
 
 def look_with(run_seed: Callable[[int], Result], seed: int) -> str:

@@ -36,6 +36,7 @@ from tests.sim.classic import mutants as classic_mutants
 from tests.sim.disk.files import SimFile
 from tests.sim.groups import mutants as groups_mutants
 from tests.sim.kafka_transactions import mutants as kafka_transactions_mutants
+from tests.sim.mirroring import mutants as mirroring_mutants
 from tests.sim.mutant import Mutant, StumbledError, look_with
 from tests.sim.programs import mutants as programs_mutants
 from tests.sim.queues import mutants as queues_mutants
@@ -184,6 +185,7 @@ MUTANTS = (
     *classic_mutants.MUTANTS,
     *transactions_mutants.MUTANTS,
     *kafka_transactions_mutants.MUTANTS,
+    *mirroring_mutants.MUTANTS,
     *programs_mutants.MUTANTS,
     *queues_mutants.MUTANTS,
 )
@@ -215,10 +217,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
     parser.add_argument("name", nargs="?", choices=[mutant.name for mutant in MUTANTS])
     parser.add_argument("--seeds", type=int, default=MAX_SEEDS)
-    parser.add_argument("--from", type=int, default=0, dest="first")
+    parser.add_argument("--from", type=int, dest="first", help="default: a seed that has caught the mutant")
     arguments = parser.parse_args()
     chosen = [mutant for mutant in MUTANTS if arguments.name in (None, mutant.name)]
-    caught = [hunt(mutant, arguments.first, arguments.seeds) for mutant in chosen]
+    first = arguments.first
+    caught = [hunt(each, each.first_seed if first is None else first, arguments.seeds) for each in chosen]
     print(f"{sum(caught)} of {len(chosen)} mutants caught")
     return 0 if all(caught) else 1
 

@@ -28,7 +28,9 @@ class Wire:
         self._armed = False
 
     def send(self, label: str, action: Callable[[], None], slowness_s: float = 0.0) -> None:
-        self._actions.append((self._fabric.time() + self._fabric.latency_s() + slowness_s, label, action))
+        fabric = self._fabric
+        slowness_s += fabric.weather.distance_s(self._source, self._target)
+        self._actions.append((fabric.time() + fabric.latency_s() + slowness_s, label, action))
         self.resume()
 
     def resume(self) -> None:

@@ -48,4 +48,6 @@ class Weather:
     spike_odds: float = 0.0
     spike_s: float = 0.2
     break_odds: float = 0.0
+    distance_s: Callable[[str, str], float] = lambda _source, _target: 0.0
+    """The delay that every message from one host to another has in addition to `latency_s`."""
     of_messages: dict[str, MessageWeather] = field(default_factory=dict)
