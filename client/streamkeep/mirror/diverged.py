@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections.abc import AsyncGenerator
-from contextlib import aclosing, suppress
+from contextlib import aclosing, closing, suppress
 from functools import partial
 from typing import Final, NamedTuple, Self
 
@@ -17,16 +17,17 @@ from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.dead_letters import TOPIC_SETTINGS, UNSENDABLE
 from streamkeep.mirror.config import DIVERGED_SUFFIX
-from streamkeep.mirror.fetching import read_frames
+from streamkeep.mirror.fetching import FrameFetcher
 from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import Delivery
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidPartitionCountError, TopicExistsError, UnknownTopicError
-from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_TOPIC_NAME
+from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_TOPIC_NAME, MIB
 from streamkeep_common.partitioning import murmur2
 from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, RecordColumns, decode_batch
 from streamkeep_common.records.frame import ABORT, COMPACTED
+from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.records_pb2 import LogSegment
 
 PARTITION_HEADER: Final = "diverged.partition"
@@ -40,6 +41,7 @@ _SETTINGS: Final = {
 }
 _FIRST_LOOK_BACK: Final = 1_024
 """How many offsets before a cut are searched first for the beginning of a transaction."""
+_READ_BUDGET_BYTES: Final = 32 * MIB
 _UNACKNOWLEDGED_RECORDS: Final = 10_000
 
 
@@ -60,14 +62,40 @@ def decode_frame(frame: bytes) -> RecordColumns:
     return decode_batch(LogSegment.FromString(frame).batches[0], check=False, null_headers=True)
 
 
-async def read_partition(
-    client: Client, partition: TopicPartition, start_offset: int, end_offset: int
-) -> AsyncGenerator[tuple[FrameHeader, bytes], None]:
-    """Like `read_frames`, for the topic that the client knows by this name."""
-    topic = await client.metadata.topic(partition.topic, timeout_s=client.request_timeout_s)
-    async with aclosing(read_frames(client, partition, topic.topic_id, start_offset, end_offset)) as frames:
-        async for each in frames:
-            yield each
+class LogReader:
+    """Reads ranges of a cluster's partitions as they are stored. Concurrent reads share connections and a
+    memory budget. Close it with `aclose`."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self._fetcher = FrameFetcher(client, budget_bytes=_READ_BUDGET_BYTES)
+
+    async def frames(
+        self, partition: TopicPartition, start_offset: int, end_offset: int
+    ) -> AsyncGenerator[tuple[FrameHeader, bytes], None]:
+        """Yield the header and bytes of each batch that has an offset from `start_offset` to `end_offset` -
+        1.
+
+        Raises a retriable error if the partition's leader changes.
+        """
+        if start_offset >= end_offset:
+            return
+        topic = await self.client.metadata.topic(partition.topic, timeout_s=self.client.request_timeout_s)
+        woken = AutoResetEvent()
+        with closing(
+            await self._fetcher.read(partition, topic.topic_id, start_offset, wake=woken.set)
+        ) as reader:
+            while True:
+                await woken.wait()
+                for chunk in reader.take():
+                    for header, frame in chunk.split():
+                        yield header, frame
+                        if header.next_offset >= end_offset:
+                            return
+                    reader.release(len(chunk.frames))
+
+    async def aclose(self) -> None:
+        await self._fetcher.aclose()
 
 
 class _Open(NamedTuple):
@@ -132,7 +160,7 @@ class Tail:
 
 
 async def find_tail(
-    client: Client,
+    logs: LogReader,
     partition: TopicPartition,
     offset: int,
     end_offset: int,
@@ -145,14 +173,14 @@ async def find_tail(
     """
     if offset >= end_offset:
         return Tail(offset)
-    listed = await Admin(client).list_offsets({partition: "earliest"})
+    listed = await Admin(logs.client).list_offsets({partition: "earliest"})
     log_start = listed.values_or_raise()[partition].offset
     lowest = log_start if stable_offset is None or stable_offset > offset else max(log_start, stable_offset)
     start = max(log_start, offset if stable_offset is None else min(stable_offset, offset))
     look_back = _FIRST_LOOK_BACK
     while True:
         tail, is_compacted = Tail(max(offset, log_start)), False
-        async with aclosing(read_partition(client, partition, start, end_offset)) as batches:
+        async with aclosing(logs.frames(partition, start, end_offset)) as batches:
             async for batch, frame in batches:
                 tail.add(batch, frame)
                 if batch.leader_flags & COMPACTED and batch.record_count and batch.base_offset < offset:
@@ -173,9 +201,10 @@ class DivergedWriter:
     `diverged.offset` and `diverged.cut`. Use the writer with `async with`.
     """
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        self._admin = Admin(client)
+    def __init__(self, logs: LogReader) -> None:
+        self._logs = logs
+        self._client = logs.client
+        self._admin = Admin(logs.client)
         self._producer: Producer[bytes, bytes] | None = None
         self._prepared: set[str] = set()
         self._preparing = asyncio.Lock()
@@ -211,7 +240,7 @@ class DivergedWriter:
         self, partition: TopicPartition, tail: Tail, start: int, end_offset: int
     ) -> AsyncGenerator[tuple[RecordColumns, int], None]:
         """Yield each lost record from offset `start` on, as its batch and its index in the batch."""
-        async with aclosing(read_partition(self._client, partition, start, end_offset)) as batches:
+        async with aclosing(self._logs.frames(partition, start, end_offset)) as batches:
             async for batch, frame in batches:
                 first = max(start, tail.first_lost_offset(batch))
                 if batch.record_count and first < batch.next_offset:
@@ -248,11 +277,11 @@ class DivergedWriter:
         """Return the original offset of the partition's last record if this cut saved it, and otherwise
         -1."""
         end_offset = (await confirmed_ends(self._client, [target]))[target]
+        if not end_offset:
+            return -1
         start = (await self._admin.list_offsets({target: "earliest"})).values_or_raise()[target].offset
         headers: dict[str, bytes] = {}
-        async with aclosing(
-            read_partition(self._client, target, max(start, end_offset - 1), end_offset)
-        ) as batches:
+        async with aclosing(self._logs.frames(target, max(start, end_offset - 1), end_offset)) as batches:
             async for batch, frame in batches:
                 if batch.record_count:
                     headers = dict(decode_frame(frame).headers.get(batch.record_count - 1, ()))
@@ -293,7 +322,7 @@ async def save_tail(
     `end_offset` is the partition's log end. See `DivergedWriter.save` for `label`.
     """
     source = TopicPartition(topic, partition)
-    tail = await find_tail(client, source, offset, end_offset)
-    async with DivergedWriter(client) as writer:
+    async with aclosing(LogReader(client)) as logs, DivergedWriter(logs) as writer:
+        tail = await find_tail(logs, source, offset, end_offset)
         await writer.save(source, tail, end_offset, label=label)
     return tail.records

@@ -2,6 +2,7 @@
 
 import asyncio
 import copy
+from contextlib import aclosing
 from types import SimpleNamespace
 
 import pytest
@@ -93,8 +94,12 @@ async def test_the_comparison_notices_a_different_record(regions):
             PartitionPoint(stable_offset=1, end_offset=1),
         )
         compared = (topic, TopicPartition(policy, 0), point)
-        assert await has_same_records(regions.east.client, regions.east.client, *compared)
-        assert not await has_same_records(regions.east.client, regions.west.client, *compared)
+        async with (
+            aclosing(diverged.LogReader(regions.east.client)) as east,
+            aclosing(diverged.LogReader(regions.west.client)) as west,
+        ):
+            assert await has_same_records(east, east, *compared)
+            assert not await has_same_records(east, west, *compared)
 
 
 @in_two_regions

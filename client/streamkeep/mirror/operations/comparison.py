@@ -10,7 +10,7 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.mirror.diverged import read_partition
+from streamkeep.mirror.diverged import LogReader
 from streamkeep.mirror.operations.plans import listed
 from streamkeep.mirror.operations.steps import POLL_S, StoredPoints, admin_of, groups_with_members, offsets_of
 from streamkeep.topic_partition import TopicPartition
@@ -52,7 +52,11 @@ def setting_differences(source: TopicInfo, mirror: TopicInfo) -> Iterator[str]:
 
 
 async def has_same_records(
-    source: Client, destination: Client, topic: TopicInfo, partition: TopicPartition, point: PartitionPoint
+    source: LogReader,
+    destination: LogReader,
+    topic: TopicInfo,
+    partition: TopicPartition,
+    point: PartitionPoint,
 ) -> bool:
     """Return whether a partition and its mirror have the same records below a restore point.
 
@@ -61,8 +65,8 @@ async def has_same_records(
     policy = next((each.value for each in topic.settings if each.name == "cleanup_policy"), "")
     compare = _has_same_values if "compact" in policy else _has_same_batches
     for attempts_left in reversed(range(_ATTEMPTS)):
-        start = (await offsets_of(source, [partition], "earliest"))[partition]
-        copied_start = (await offsets_of(destination, [partition], "earliest"))[partition]
+        start = (await offsets_of(source.client, [partition], "earliest"))[partition]
+        copied_start = (await offsets_of(destination.client, [partition], "earliest"))[partition]
         try:
             # A mirror's log start follows the source's, so a higher one means that records are missing.
             if copied_start <= start:
@@ -74,11 +78,11 @@ async def has_same_records(
 
 
 async def _has_same_batches(
-    source: Client, destination: Client, partition: TopicPartition, start: int, point: PartitionPoint
+    source: LogReader, destination: LogReader, partition: TopicPartition, start: int, point: PartitionPoint
 ) -> bool:
-    async def digest(client: Client) -> bytes:
+    async def digest(logs: LogReader) -> bytes:
         total = blake2b()
-        async with aclosing(read_partition(client, partition, start, point.end_offset)) as frames:
+        async with aclosing(logs.frames(partition, start, point.end_offset)) as frames:
             async for header, frame in frames:
                 if header.base_offset >= start and header.records_bytes:
                     total.update(repr(header._replace(leader_epoch=0, header_crc32c=0)).encode())
@@ -89,11 +93,11 @@ async def _has_same_batches(
 
 
 async def _has_same_values(
-    source: Client, destination: Client, partition: TopicPartition, start: int, point: PartitionPoint
+    source: LogReader, destination: LogReader, partition: TopicPartition, start: int, point: PartitionPoint
 ) -> bool:
     # The source is read last, so it has every record that may have replaced an older one in the mirror.
-    copied = await _last_values(destination, partition, start)
-    original = await _last_values(source, partition, start)
+    copied = await _last_values(destination.client, partition, start)
+    original = await _last_values(source.client, partition, start)
 
     def settled(values: Mapping[bytes | None, tuple[int, bytes]]) -> dict[bytes | None, tuple[int, bytes]]:
         """Drop the deleted keys, and those that have changed since the restore point."""

@@ -17,7 +17,7 @@ from streamkeep.consumer.consumer import Consumer
 from streamkeep.mirror.catalog import describe_topics, topics_of_link
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import DRILL_PREFIX, LinkConfig
-from streamkeep.mirror.diverged import diverged_topic
+from streamkeep.mirror.diverged import LogReader, diverged_topic
 from streamkeep.mirror.link import Link
 from streamkeep.mirror.operations import comparison, plans
 from streamkeep.mirror.operations.failback import failback
@@ -136,12 +136,11 @@ async def _compare(
         mirror = partitions[each]
         point = plans.point_to_keep(stored.state.point_of(mirror), mirror, each.partition)
         return (
-            None
-            if point is None
-            else await comparison.has_same_records(source, destination, mirror, each, point)
+            None if point is None else await comparison.has_same_records(original, copy, mirror, each, point)
         )
 
-    results = await for_each(source, partitions, matches, at_once=4)
+    async with aclosing(LogReader(source)) as original, aclosing(LogReader(destination)) as copy:
+        results = await for_each(source, partitions, matches, at_once=4)
     report.compared_partitions = sum(each is not None for each in results.values())
     for outcome, problem in ((None, "there is no restore point for"), (False, "the records differ in")):
         if found := [each for each, result in results.items() if result is outcome]:

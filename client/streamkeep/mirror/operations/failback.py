@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import aclosing
-from functools import partial
 from typing import NamedTuple
 
 from streamkeep.client import Client
@@ -15,7 +14,7 @@ from streamkeep.mirror.catalog import describe_topics, topics_of_link
 from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.diverged import DivergedWriter, find_tail, read_partition
+from streamkeep.mirror.diverged import DivergedWriter, LogReader, find_tail
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.plans import PartitionChange, Report, change_to, listed
 from streamkeep.mirror.operations.steps import (
@@ -125,14 +124,13 @@ class Demotion:
         """Freeze, cut and demote the topics. A dry run only fills in the report."""
         self._report.topics = [each.name for each in self._old]
         if dry_run:
-            await self._plan(None)
+            await self._plan(saves=False)
             return
         self._progress("turning the source's topics into mirrors")
         self._old = await freeze(self._source, self._old, self._config.name, self._destination)
         if aborted := await end_transactions(self._source, self._old, self._progress):
             self._report.warnings.append(f"the open transactions of {listed(aborted)} were aborted")
-        async with DivergedWriter(self._source) as writer:
-            planned = await self._plan(writer)
+        planned = await self._plan(saves=True)
         cluster_id = (await admin_of(self._destination).describe_cluster()).cluster_id
         seeds, changes = {}, []
         for topic in self._old:
@@ -150,21 +148,21 @@ class Demotion:
         await seed_mirrors(self._source, self._config.name, seeds)
         await apply(self._source, self._old, changes)
 
-    async def _plan(self, writer: DivergedWriter | None) -> dict[TopicPartition, _Plan]:
-        """Decide where each partition is cut, and save its tail if `writer` is given."""
+    async def _plan(self, *, saves: bool) -> dict[TopicPartition, _Plan]:
+        """Decide where each partition is cut and, if `saves` is true, save its tail."""
         partitions = plans.partitions_in(self._old)
         starts = await offsets_of(self._source, partitions, "earliest")
         ends = await offsets_of(self._source, partitions, "latest")
         new_starts = await offsets_of(self._destination, partitions, "earliest")
         checkpoints = await self._read_checkpoints()
 
-        async def plan(source: ClusterSource, each: TopicPartition) -> _Plan:
+        async def plan(each: TopicPartition) -> _Plan:
             topic, end = partitions[each], ends[each]
             branch = self._branches.get(each, MirrorBranch())
             asked = SourcePartition(each, topic.topic_id, "")
             common = min(end, await _common_end(source, asked, branch, checkpoints[each]))
-            tail = await find_tail(self._source, each, common, end, stable_offset=branch.stable_offset)
-            if writer is not None:
+            tail = await find_tail(logs, each, common, end, stable_offset=branch.stable_offset)
+            if saves:
                 await writer.save(each, tail, end, label=plans.cut_label("failback", topic))
             # Compaction may have treated a transaction as committed that the failover has aborted.
             kept = min(common, branch.stable_offset, tail.first_offset)
@@ -172,12 +170,17 @@ class Demotion:
             epoch = SourceEpoch()
             if kept < starts[each]:
                 cut = MirrorCut(partition=each.partition, offset=new_starts[each], kind=CUT_RESTART)
-            elif kept > new_starts[each] and writer is not None:
-                epoch = await _last_epoch(self._destination, each, kept)
+            elif kept > new_starts[each] and saves:
+                epoch = await _last_epoch(new_logs, each, kept)
             return _Plan(PartitionChange(each, end, common, tail.records), cut, epoch)
 
-        async with aclosing(ClusterSource(self._source, self._config)) as source:
-            planned = await for_each(self._source, partitions, partial(plan, source))
+        async with (
+            aclosing(ClusterSource(self._source, self._config)) as source,
+            aclosing(LogReader(self._source)) as logs,
+            aclosing(LogReader(self._destination)) as new_logs,
+            DivergedWriter(logs) as writer,
+        ):
+            planned = await for_each(self._source, partitions, plan)
         self._report.partitions = [each.change for each in planned.values()]
         return planned
 
@@ -209,8 +212,8 @@ async def _common_end(
     return offset
 
 
-async def _last_epoch(client: Client, partition: TopicPartition, end_offset: int) -> SourceEpoch:
+async def _last_epoch(logs: LogReader, partition: TopicPartition, end_offset: int) -> SourceEpoch:
     """Return the leader epoch of the record before `end_offset`."""
-    async with aclosing(read_partition(client, partition, end_offset - 1, end_offset)) as frames:
+    async with aclosing(logs.frames(partition, end_offset - 1, end_offset)) as frames:
         header, _ = await anext(frames)
     return SourceEpoch(epoch=header.leader_epoch, start_offset=end_offset - 1)

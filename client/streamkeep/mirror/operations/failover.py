@@ -18,7 +18,7 @@ from streamkeep.mirror.appending import MirrorAppends
 from streamkeep.mirror.catalog import topics_of_link
 from streamkeep.mirror.checkpoints import epoch_at
 from streamkeep.mirror.config import check_link_name
-from streamkeep.mirror.diverged import DivergedWriter, find_tail, is_commit_marker, read_partition
+from streamkeep.mirror.diverged import DivergedWriter, LogReader, find_tail, is_commit_marker
 from streamkeep.mirror.group_offsets import commit_groups
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.plans import (
@@ -53,7 +53,6 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MirrorBranch,
     TopicState,
 )
-from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 
 
@@ -125,7 +124,7 @@ class Promotion:
         if uncut := self._uncut(mirrors):
             state = await self._checked_state(uncut)
             ends = await offsets_of(self._client, plans.partitions_in(uncut), "latest")
-            await self._plan(uncut, state, {each: (end, end) for each, end in ends.items()}, None)
+            await self._plan(uncut, state, {each: (end, end) for each, end in ends.items()}, saves=False)
             await self._commit_offsets(uncut, state, dry_run=True)
 
     async def run(self, mirrors: Sequence[TopicInfo], skip: int) -> None:
@@ -158,8 +157,7 @@ class Promotion:
 
         `next_state` may be writable only if the mirrors need no cut and have no open transaction.
         """
-        async with DivergedWriter(self._client) as writer:
-            planned = await self._plan(promoting, state, await self._log_ends(promoting), writer)
+        planned = await self._plan(promoting, state, await self._log_ends(promoting), saves=True)
         await self._commit_offsets(promoting, state, dry_run=False)
         changes = [change_to(next_state, each) for each in promoting]
         for topic, change in zip(promoting, changes, strict=True):
@@ -223,9 +221,10 @@ class Promotion:
         mirrors: Sequence[TopicInfo],
         state: LinkState,
         ends: Mapping[TopicPartition, tuple[int, int]],
-        writer: DivergedWriter | None,
+        *,
+        saves: bool,
     ) -> dict[TopicPartition, _Plan]:
-        """Decide where each partition is cut, and save its tail if `writer` is given."""
+        """Decide where each partition is cut and, if `saves` is true, save its tail."""
         partitions = plans.partitions_in(mirrors)
         checkpoints = await read_checkpoints(self._client, self._link, state, mirrors)
         points = {
@@ -235,40 +234,26 @@ class Promotion:
         self._describe_points(mirrors, state, points, ends)
 
         async def plan(each: TopicPartition) -> _Plan:
-            topic = partitions[each]
+            topic, (stable, end), saved = partitions[each], ends[each], 0
             # Kafka's batches are all copied as compacted ones, and its restore points ignore transactions.
             point = None if self._keep_all or plans.is_from_kafka(topic) else points[each]
-            return await self._plan_partition(
-                each, topic, point, ends[each], checkpoint=checkpoints[each], writer=writer
+            kept = end if point is None else await _first_lost(logs, each, point.end_offset, end)
+            if point is not None and kept < end:
+                stable = min(point.stable_offset, kept)
+                tail = await find_tail(logs, each, kept, end, stable_offset=stable)
+                saved = tail.records
+                if saves:
+                    await writer.save(each, tail, end, label=plans.cut_label("failover", topic))
+            epoch = epoch_at(checkpoints[each], kept - 1)
+            branch = MirrorBranch(
+                partition=each.partition, offset=kept, source_epoch=epoch, stable_offset=stable
             )
+            return _Plan(PartitionChange(each, end, kept, saved), branch)
 
-        planned = await for_each(self._client, partitions, plan)
+        async with aclosing(LogReader(self._client)) as logs, DivergedWriter(logs) as writer:
+            planned = await for_each(self._client, partitions, plan)
         self._report.partitions = [each.change for each in planned.values()]
         return planned
-
-    async def _plan_partition(
-        self,
-        partition: TopicPartition,
-        topic: TopicInfo,
-        point: PartitionPoint | None,
-        ends: tuple[int, int],
-        *,
-        checkpoint: MirrorCheckpoint,
-        writer: DivergedWriter | None,
-    ) -> _Plan:
-        (stable, end), saved = ends, 0
-        kept = end if point is None else await _first_lost(self._client, partition, point.end_offset, end)
-        if point is not None and kept < end:
-            stable = min(point.stable_offset, kept)
-            tail = await find_tail(self._client, partition, kept, end, stable_offset=stable)
-            if writer is not None:
-                await writer.save(partition, tail, end, label=plans.cut_label("failover", topic))
-            saved = tail.records
-        epoch = epoch_at(checkpoint, kept - 1)
-        branch = MirrorBranch(
-            partition=partition.partition, offset=kept, source_epoch=epoch, stable_offset=stable
-        )
-        return _Plan(PartitionChange(partition, end, kept, saved), branch)
 
     def _describe_points(
         self,
@@ -326,12 +311,12 @@ class Promotion:
             return await for_each(self._client, partitions, partial(close, appends))
 
 
-async def _first_lost(client: Client, partition: TopicPartition, point_offset: int, end_offset: int) -> int:
+async def _first_lost(logs: LogReader, partition: TopicPartition, point_offset: int, end_offset: int) -> int:
     """Return the offset of the first commit marker or compacted batch after a restore point, or the log end.
 
     Either could make visible a transaction that other partitions have not received.
     """
-    async with aclosing(read_partition(client, partition, point_offset, end_offset)) as frames:
+    async with aclosing(logs.frames(partition, point_offset, end_offset)) as frames:
         async for header, _ in frames:
             if is_commit_marker(header) or header.leader_flags & COMPACTED:
                 return header.base_offset
