@@ -201,9 +201,6 @@ ASKING = {
 """Every command that asks a cluster something, with what it needs."""
 NOT_ASKING = {
     "cluster init": "it asks the members that it names",
-    **{
-        f"mirror {verb}": "its file names the clusters" for verb in ("run", "switchover", "failback", "drill")
-    },
     "context show": "it reads a file",
 }
 
