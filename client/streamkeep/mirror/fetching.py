@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing, closing
+from collections.abc import Callable
 
 from streamkeep.client import Client
 from streamkeep.mirror.frames import Chunk, chunks_of
@@ -18,8 +17,6 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto
 from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.methods import FETCH
-from streamkeep_common.records import FrameHeader
-from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.broker_pb2 import READ_UNCOMMITTED, FetchedPartition, FetchRequest, FetchResponse
 
 BUDGET_BYTES = 256 * MIB
@@ -169,25 +166,3 @@ class FrameReader(Subscription[FetchRequest, FetchResponse]):
         self._has_answered = True
         self._chunks += chunks
         self.wake()
-
-
-async def read_frames(
-    client: Client, topic_partition: TopicPartition, topic_id: bytes, start_offset: int, end_offset: int
-) -> AsyncGenerator[tuple[FrameHeader, bytes], None]:
-    """Yield the header and bytes of each frame that has an offset from `start_offset` to `end_offset` - 1.
-
-    Raises a retriable error if the partition's leader changes; the caller may then continue with a new call.
-    """
-    if start_offset >= end_offset:
-        return
-    woken = AutoResetEvent()
-    async with aclosing(FrameFetcher(client, budget_bytes=8 * MIB)) as fetcher:
-        with closing(await fetcher.read(topic_partition, topic_id, start_offset, wake=woken.set)) as reader:
-            while True:
-                await woken.wait()
-                for chunk in reader.take():
-                    for header, frame in chunk.split():
-                        yield header, frame
-                        if header.next_offset >= end_offset:
-                            return
-                    reader.release(len(chunk.frames))

@@ -8,7 +8,8 @@ import pytest
 
 from streamkeep import Acl, Consumer, Producer, TopicPartition, errors
 from streamkeep.mirror import copier
-from streamkeep.mirror.fetching import FrameFetcher, read_frames
+from streamkeep.mirror.diverged import LogReader
+from streamkeep.mirror.fetching import FrameFetcher
 from streamkeep.mirror.link import Link, open_source
 from streamkeep.mirror.operations.failover import failover
 from streamkeep_common.records import FRAME_HEADER_BYTES
@@ -26,9 +27,9 @@ def numbered(first, end):
 
 async def frames(region, topic):
     """Return the stored frames of partition 0 without the two fields that a mirror changes."""
-    partition, topic_id = TopicPartition(topic, 0), (await region.admin.describe_topic(topic)).topic_id
+    partition = TopicPartition(topic, 0)
     end = (await region.admin.list_offsets({partition: "latest"})).values_or_raise()[partition].offset
-    async with aclosing(read_frames(region.client, partition, topic_id, 0, end)) as found:
+    async with aclosing(LogReader(region.client)) as logs, aclosing(logs.frames(partition, 0, end)) as found:
         return [
             (header._replace(leader_epoch=0, header_crc32c=0), frame[FRAME_HEADER_BYTES:])
             async for header, frame in found

@@ -61,6 +61,15 @@ async def run_and_kill(regions, operation, config, changes):
     return killed.is_set()
 
 
+async def clear_away(regions, link):
+    """Stop the link and delete all topics, so that the next round is not slowed by them."""
+    await regions.stop_link(link)
+    for side in (regions.east, regions.west):
+        await side.admin.delete_topics(
+            [each.name for each in await side.admin.list_topics() if not each.internal]
+        )
+
+
 @in_two_regions
 async def test_failover_and_failback_end_the_same_wherever_they_are_killed(regions):
     east, west = regions.east, regions.west
@@ -78,7 +87,7 @@ async def test_failover_and_failback_end_the_same_wherever_they_are_killed(regio
         assert await east.values(f"{topic}.diverged") == CUT_FROM_SOURCE
         link = await regions.run_link(config.reversed())
         assert await east.values(topic) == await west.values(topic)
-        await regions.stop_link(link)
+        await clear_away(regions, link)
         if not was_killed:
             break
     assert changes > 8
@@ -104,7 +113,7 @@ async def test_a_killed_switchover_can_be_finished_or_cancelled(regions):
         assert (await east.state(topic), await west.state(topic)) == ("mirror", "writable")
         assert await west.values(topic) == await east.values(topic)
         assert await west.offset(topic) == await east.offset(topic)
-        await regions.stop_link(link)
+        await clear_away(regions, link)
         if not was_killed:
             break
     assert changes > 8

@@ -77,13 +77,8 @@ def switchover(
         )
         _show(invocation, config.name, report, f"writable in {config.source}", options)
         return
-    _confirm(
-        invocation,
-        config,
-        f"Move the writers from {config.source} to {config.destination}?",
-        options,
-        yes=yes,
-    )
+    question = f"Move the writers from {config.source} to {config.destination}?"
+    _confirm(invocation, config, question, options, yes=yes)
     report = _run(invocation, config, lambda admin: admin.switchover(config, progress=note, **options))
     _show(invocation, config.name, report, f"writable in {config.destination}", options)
     if report.topics and not options["dry_run"] and not config.source.is_kafka:

@@ -32,7 +32,6 @@ from streamkeep.mirror.source import SourcePartition
 from streamkeep.mirror.state import LinkState, read_checkpoints, read_state, seed_mirrors
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnknownTopicError
-from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, TOPIC_MIRROR, MirrorBranch, MirrorCut
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch
@@ -60,22 +59,7 @@ async def failback(
         old = await describe_topics(
             source, lambda each: each.name in names or config.selects_topic(each.name)
         )
-        report, pairs = Report(), []
-        for topic in promoted:
-            if topic.name not in old:
-                report.warnings.append(
-                    f"the source has no topic {topic.name}; the reversed link will create it"
-                )
-            elif old[topic.name].mirror.state in MIRROR_STATES:
-                report.unchanged_topics.append(topic.name)
-            else:
-                plans.check_may_demote(old[topic.name], topic)
-                pairs.append((old[topic.name], topic))
-        uncopied = [name for name, each in old.items() if name not in names and not each.mirror.link]
-        if uncopied and not topics:
-            report.warnings.append(
-                f"{listed(uncopied)} never reached the destination, and will stay writable"
-            )
+        pairs, report = plans.plan_failback(old, promoted, is_whole_link=not topics)
         if pairs:
             await Demotion(config, source, destination, pairs, report, progress=progress).run(dry_run=dry_run)
         return report

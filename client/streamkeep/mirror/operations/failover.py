@@ -40,13 +40,11 @@ from streamkeep.mirror.operations.steps import (
 from streamkeep.mirror.state import LinkState, read_checkpoints, read_state, state_writer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError, UnknownTopicError
-from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_common.records.frame import COMPACTED
 from streamkeep_common.retry import is_retriable
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import (
     CUT_TAIL,
-    TOPIC_FROZEN,
     TOPIC_MIRROR,
     TOPIC_PROMOTING,
     TOPIC_WRITABLE,
@@ -80,15 +78,7 @@ async def failover(
 
     async def attempt() -> Report:
         selected = plans.select_topics(link, await topics_of_link(destination, link), topics)
-        mirrors = [each for each in selected if each.mirror.state in MIRROR_STATES]
-        report = Report(
-            [each.name for each in mirrors], [each.name for each in selected if each not in mirrors]
-        )
-        if frozen := [each.name for each in selected if each.mirror.state == TOPIC_FROZEN]:
-            raise MirrorOperationError(
-                f"a switchover or a failback has frozen {listed(frozen)} in this cluster",
-                advice="Run that command again, or use `streamctl mirror switchover --cancel`.",
-            )
+        mirrors, report = plans.plan_failover(selected)
         if mirrors:
             promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
             await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))

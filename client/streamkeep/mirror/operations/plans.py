@@ -129,6 +129,45 @@ def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
         )
 
 
+def plan_failback(
+    sources: Mapping[str, TopicInfo], promoted: Collection[TopicInfo], *, is_whole_link: bool
+) -> tuple[list[tuple[TopicInfo, TopicInfo]], Report]:
+    """Return each source topic that a failback must demote with its promoted copy, and the failback's report.
+
+    `sources` has the source cluster's topics by name. Raises MirrorOperationError if one cannot be demoted.
+    """
+    report, pairs = Report(), []
+    for topic in promoted:
+        if (source := sources.get(topic.name)) is None:
+            report.warnings.append(f"the source has no topic {topic.name}; the reversed link will create it")
+        elif source.mirror.state in MIRROR_STATES:
+            report.unchanged_topics.append(topic.name)
+        else:
+            check_may_demote(source, topic)
+            pairs.append((source, topic))
+    if is_whole_link and (uncopied := uncopied_topics(sources, promoted)):
+        report.warnings.append(f"{listed(uncopied)} never reached the destination, and will stay writable")
+    return pairs, report
+
+
+def uncopied_topics(sources: Mapping[str, TopicInfo], mirrors: Iterable[TopicInfo]) -> list[str]:
+    """Return the source's topics that have none of these mirrors, and have never belonged to a link."""
+    names = {each.name for each in mirrors}
+    return [name for name, each in sources.items() if name not in names and not each.mirror.link]
+
+
+def plan_failover(selected: Collection[TopicInfo]) -> tuple[list[TopicInfo], Report]:
+    """Return those of a link's topics that are not writable yet, and the report of their promotion."""
+    if frozen := [each.name for each in selected if each.mirror.state == TOPIC_FROZEN]:
+        raise MirrorOperationError(
+            f"a switchover or a failback has frozen {listed(frozen)} in this cluster",
+            advice="Run that command again, or use `streamctl mirror switchover --cancel`.",
+        )
+    mirrors = [each for each in selected if each.mirror.state in MIRROR_STATES]
+    writable = [each.name for each in selected if each.mirror.state == TOPIC_WRITABLE]
+    return mirrors, Report([each.name for each in mirrors], writable)
+
+
 def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
     """Raise MirrorOperationError unless the topic `source` can become a mirror of its promoted copy."""
     if promoted.mirror.state != TOPIC_WRITABLE:

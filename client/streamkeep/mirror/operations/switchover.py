@@ -9,7 +9,7 @@ two therefore changes the version of the other side's topics before it makes its
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from streamkeep.client import Client
@@ -34,7 +34,6 @@ from streamkeep.mirror.operations.steps import (
 )
 from streamkeep.mirror.source import Source
 from streamkeep.mirror.state import LinkState
-from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 
@@ -71,7 +70,7 @@ async def switchover(
         moving = plans.plan_switchover(old, selected)
         report.topics = sorted({*report.topics, *(each.name for each in moving)})
         report.unchanged_topics = sorted(names.difference(report.topics))
-        uncopied = [name for name, each in old.items() if name not in names and not each.mirror.link]
+        uncopied = plans.uncopied_topics(old, selected)
         if uncopied and not topics and any(old[each.name].mirror.state == TOPIC_WRITABLE for each in moving):
             raise MirrorOperationError(f"the link has not copied {listed(uncopied)}", advice=LINK_ADVICE)
         if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
@@ -217,8 +216,7 @@ async def switchover_from_kafka(
     if a group has members, or if an end offset or a committed offset changes within 10 s.
     """
     selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
-    mirrors = [each for each in selected if each.mirror.state in MIRROR_STATES]
-    report = Report([each.name for each in mirrors], [each.name for each in selected if each not in mirrors])
+    mirrors, report = plans.plan_failover(selected)
     if not mirrors:
         return report
     promotion = Promotion(destination, config.name, report, keep_all=True)
@@ -232,16 +230,10 @@ async def switchover_from_kafka(
         return report
     mirrors = await _resume_copying(destination, mirrors)
     plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
-    async with StoredPoints(destination, config.name) as stored:
-
-        def is_behind(mirror: TopicInfo) -> bool:
-            point = stored.state.point_of(mirror)
-            return point is None or plans.positions_of(point.point, config)[mirror.name] != first[mirror.name]
-
-        await stored.wait(mirrors, is_behind, CATCH_UP_S)
+    state = await _wait_for_positions(config, destination, mirrors, first)
     progress("making the destination's topics writable")
     promoting = await promotion.stop_copying(list((await namesakes(destination, mirrors)).values()))
-    changes = await promotion.prepare(promoting, stored.state, TOPIC_WRITABLE)
+    changes = await promotion.prepare(promoting, state, TOPIC_WRITABLE)
     try:
         plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
     except MirrorOperationError:
@@ -249,6 +241,23 @@ async def switchover_from_kafka(
         raise
     await promotion.finish(promoting, changes)
     return report
+
+
+async def _wait_for_positions(
+    config: LinkConfig,
+    destination: Client,
+    mirrors: Sequence[TopicInfo],
+    wanted: Mapping[str, plans.Positions],
+) -> LinkState:
+    """Wait until the link has stored a restore point with exactly these offsets, and return its state."""
+
+    def is_behind(mirror: TopicInfo) -> bool:
+        point = stored.state.point_of(mirror)
+        return point is None or plans.positions_of(point.point, config)[mirror.name] != wanted[mirror.name]
+
+    async with StoredPoints(destination, config.name) as stored:
+        await stored.wait(mirrors, is_behind, CATCH_UP_S)
+    return stored.state
 
 
 async def _kafka_positions(
