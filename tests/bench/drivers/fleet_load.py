@@ -78,7 +78,18 @@ class KafkaClients:
         admin = AdminClient(self._settings)
         admin.create_topics([NewTopic(self._topic, PARTITIONS, 3)])[self._topic].result()
         stack.callback(self._delete_topic, admin)
-        await asyncio.sleep(3)
+        while not self._has_leaders(admin):  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
+
+    def _has_leaders(self, admin):
+        """Whether all leaders are serving. If Kafka rejects a producer's first batch but accepts its second,
+        that producer fails for good.
+        """
+        from confluent_kafka import TopicPartition
+        from confluent_kafka.admin import OffsetSpec
+
+        ends = {TopicPartition(self._topic, each): OffsetSpec.latest() for each in range(PARTITIONS)}
+        return not any(each.exception() for each in admin.list_offsets(ends, request_timeout=10).values())
 
     def _delete_topic(self, admin):
         admin.delete_topics([self._topic])[self._topic].result()
