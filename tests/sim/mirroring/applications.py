@@ -110,6 +110,7 @@ class Applications:
                     topic, number = write.partition
                     await opened.send(topic, write.value, key=write.key, partition=number)
                 await asyncio.sleep(open_s)
+                await self._race_a_point(producer)
                 if self._rng.random() < 0.15:
                     await producer.flush()
                     raise _AbortError
@@ -119,6 +120,14 @@ class Applications:
             return True
         transaction.is_aborted = True
         return False
+
+    async def _race_a_point(self, producer):
+        """In some seeds, wait until the link's next request for a restore point is about to arrive."""
+        if self._plan.races_points and self._rng.random() < 0.6:
+            await producer.flush()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._world.watch.point_requested.wait(), 1.0)
+            await asyncio.sleep(max(0, self._plan.distance_s - self._rng.uniform(-0.003, 0.01)))
 
     def _record(self, topic, partition, transaction, name):
         """Add a new write to the ledger. Each program has its own keys, so a key's writes are in order."""

@@ -60,10 +60,11 @@ class Run:
                 process.pause()
                 stopped.set_result(None)
 
-        world.fabric.taps = dict.fromkeys((each.path for each in CHANGES), tap)
+        taps = world.fabric.taps
+        world.fabric.taps = taps | dict.fromkeys((each.path for each in CHANGES), tap)
         world.simulation.loop.after_step = after_step
         await asyncio.wait([stopped, self.host.task], return_when=asyncio.FIRST_COMPLETED)
-        world.fabric.taps, world.simulation.loop.after_step = {}, watch
+        world.fabric.taps, world.simulation.loop.after_step = taps, watch
         if not self.host.task.done():
             world.simulation.note(f"{self._name} interrupted")
         return not self.host.task.done()

@@ -123,6 +123,20 @@ class Ledger:
         _check_table(snapshot, history, needed, invariant)
         _check_offsets(snapshot, committed, needed, invariant)
 
+    def check_point(self, outputs, starts, offsets):
+        """Check a restore point, given the values committed below its end in each OUTPUT partition."""
+        history = self.history()
+        transactions = {each.value: each.transaction for each in history}
+        one, other = ({transactions[each] for each in values} for values in outputs)
+        require(
+            one == other,
+            FAILED_OVER,
+            f"a restore point tears a transaction: {[each[-2:] for each in outputs]}",
+        )
+        acknowledged = [each for each in history if each.acked_s < NEVER]
+        snapshot = Snapshot(dict.fromkeys(starts, ()), starts, offsets)
+        _check_offsets(snapshot, one, acknowledged, f"{FAILED_OVER}: in a restore point")
+
     def _check_known(self, snapshot, history, invariant):
         """Check that each record was written where it is, and appears once."""
         writes = {each.value: each for each in history}

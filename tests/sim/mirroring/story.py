@@ -33,6 +33,7 @@ REQUIRED = (
     "failover saved records",
     "failback saved records",
     "hole",
+    "point checked",
     "mirror lost records",
     RECREATED,
     "killed",
@@ -77,7 +78,7 @@ async def play(world):
     await finish(world)
 
 
-async def meet_faults(world, count=3, seconds=2.5):
+async def meet_faults(world, count=3, seconds=2.0):
     world.trouble(count, seconds)
     await asyncio.sleep(seconds + world.rng.uniform(0, seconds / 2))
     world.heal()
@@ -307,7 +308,7 @@ def check_replicas(world, region):
     for name, number in (each for each in world.partitions() if each[0] != TABLE):
         topic, found = world.watch.images[region].topic(name), []
         for host in (region.cluster.brokers[each] for each in topic.partitions[number].replicas):
-            require(host.task is None or host.task.done(), PROGRESS, f"{host.name} has not started")
+            require(host.is_serving, PROGRESS, f"{host.name} has not started")
             log = host.machine.component.partitions.find(topic.topic_id, number).log
             found.append((log.log_start_offset, LogFiles(log, host.disk, None).read_stored()))
         start = max(each for each, _ in found)

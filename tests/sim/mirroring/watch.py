@@ -1,18 +1,27 @@
 """Checks the invariants that must hold at every step, by watching coordinators and mirrors' leaders."""
 
+import asyncio
+from collections import defaultdict
 from contextlib import contextmanager
+from functools import lru_cache
 from unittest.mock import patch
 
 from streamkeep_broker.services import mirror_append
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.methods import TAKE_RESTORE_POINT
+from streamkeep_common.records import CONTROL, decode_batch
+from streamkeep_common.records.frame import ABORT
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
-from tests.sim.mirroring.ledger import FENCED, ONE_WRITABLE
+from streamkeep_proto.v1.records_pb2 import LogSegment
+from streamkeep_proto.v1.restore_points_pb2 import TakeRestorePointResponse
+from tests.sim.mirroring.ledger import FENCED, GROUP, INPUT, ONE_WRITABLE, OUTPUT
 from tests.sim.quorum.inside import look_inside
+from tests.sim.replication.frames import LogFiles
 from tests.sim.violation import InvariantError
 
 
 class Watch:
-    """Follows the committed metadata of both clusters, and every push that a mirror's leader stores."""
+    """Follows both clusters' committed metadata, the restore points, and the pushes that mirrors store."""
 
     def __init__(self, world):
         self.images = dict.fromkeys(world.regions, ClusterImage())
@@ -27,6 +36,8 @@ class Watch:
         self._states = {}
         """The topic's state in each leader epoch, by topic id, partition and epoch."""
         self._newest = {}
+        self.point_requested = asyncio.Event()
+        world.fabric.taps[TAKE_RESTORE_POINT.path] = self._on_point_message
 
     def after_step(self, process):
         if process is None or process.name not in self._coordinators:
@@ -49,6 +60,52 @@ class Watch:
         for name in () if self.allows_two_writable else self._world.plan.partitions:
             if all(self.state(each, name) == TOPIC_WRITABLE for each in self.images):
                 self._world.fail(InvariantError(ONE_WRITABLE, f"both clusters accept writes to {name}"))
+
+    def _on_point_message(self, sender, _receiver, data):
+        if "broker" not in sender:
+            self.point_requested.set()
+            self.point_requested.clear()
+        elif sender.startswith(self._world.source.name) and not self.allows_two_writable:
+            try:
+                self._check_point(TakeRestorePointResponse.FromString(data).point)
+            except Exception as error:  # The broker that sends the point must not see it.
+                self._world.fail(error)
+
+    def _check_point(self, point):
+        """Check a restore point against the source's disks, since a disaster could make it the last one."""
+        partitions = {(each.topic, n): at for each in point.topics for n, at in enumerate(each.partitions)}
+        if (INPUT, 0) not in partitions or (OUTPUT, 0) not in partitions:
+            return
+        outputs = [self._committed_outputs(number, partitions[OUTPUT, number]) for number in (0, 1)]
+        if None not in outputs:
+            offsets = {
+                (topic.topic, each.partition): each.offset
+                for group in point.groups
+                for topic in group.topics
+                for each in topic.partitions
+                if group.group == GROUP
+            }
+            starts = {each: at.log_start_offset for each, at in partitions.items()}
+            self._world.ledger.check_point(outputs, starts, offsets)
+            self._world.simulation.trace.counts["point checked"] += 1
+
+    def _committed_outputs(self, number, point):
+        """Return the values that are committed below the point's end, or None if its leader is gone."""
+        region = self._world.source
+        topic = self.images[region].topic(OUTPUT)
+        host = region.cluster.brokers.get(topic.partitions[number].leader)
+        if topic.partitions[number].leader_epoch != point.leader_epoch or not host.is_serving:
+            return None
+        log = host.machine.component.partitions.find(topic.topic_id, number).log
+        committed, pending = [], defaultdict(list)
+        for stored in LogFiles(log, host.disk, None).read_stored():
+            header = stored.header
+            if header.base_offset < point.end_offset and header.attributes & CONTROL:
+                frames = pending.pop(header.producer_id, ())
+                committed += () if header.attributes & ABORT else frames
+            elif header.record_count:
+                pending[header.producer_id].append(stored.data)
+        return [value for each in committed for value in _values_of(each)]
 
     def _on_stored(self, subscription, push, *, had_records):
         log, epoch = subscription.partition.log, subscription.leadership.leader_epoch
@@ -77,6 +134,11 @@ class Watch:
 
         with patch.multiple(mirror_append, _store=watched_store, Subscription=watched_subscription):
             yield
+
+
+@lru_cache(maxsize=1_000)
+def _values_of(frame):
+    return decode_batch(LogSegment.FromString(frame).batches[0]).values
 
 
 def _state_of(topic):

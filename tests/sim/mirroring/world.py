@@ -50,22 +50,27 @@ class Plan:
     input_partitions: int
     deletes_input: bool
     delete_retention_ms: int
+    races_points: bool
+    """Whether transactions try to commit just when a restore point is being taken."""
+    spike_odds: float
 
     @classmethod
     def draw(cls, rng):
-        hazard = rng.choice(("", "", RETENTION, UNCLEAN, RECREATED))
-        east, west = rng.choices(((1, 1), (2, 1), (1, 2), (3, 1), (1, 3)), (6, 1, 3, 1, 1))[0]
+        hazard = rng.choice(("", "", "", "", RETENTION, UNCLEAN, RECREATED))
+        east, west = rng.choices(((1, 1), (2, 1), (1, 2), (3, 1), (1, 3)), (9, 1, 3, 1, 1))[0]
         return cls(
             moves=rng.choices(list(MOVES), list(MOVES.values()))[0],
             hazard=hazard,
             brokers=(max(east, 2) if hazard == UNCLEAN else east, west),
-            coordinators=rng.choices(((1, 1), (3, 1), (1, 3)), (14, 1, 1))[0],
+            coordinators=rng.choices(((1, 1), (3, 1), (1, 3)), (22, 1, 1))[0],
             link_processes=rng.choice((1, 1, 1, 2)),
             distance_s=rng.choice((0.001, 0.02, 0.05)),
-            pause_s=rng.choice((0.15, 0.3, 0.3, 0.5)),
+            pause_s=rng.choice((0.2, 0.4, 0.5)),
             input_partitions=rng.choice((1, 1, 2)),
             deletes_input=rng.random() < 0.4,
             delete_retention_ms=rng.choice((500, 60_000)),
+            races_points=rng.random() < 0.5,
+            spike_odds=rng.choice((0.0, 0.0, 0.003)),
         )
 
     @property
@@ -88,6 +93,11 @@ class Host(Victim):
         super().__init__(world.simulation, name, FLUSHES_S)
         self.task = None
         self._world, self._launch = world, launch
+
+    @property
+    def is_serving(self):
+        """Whether a server's process has finished starting. The first process is started by the cluster."""
+        return self.is_up and (self.task is None or self.task.done())
 
     def start(self):
         self.task = self._launch(self)
@@ -132,6 +142,7 @@ class MirroringWorld:
         self.config = Regions(simulation, *self.regions).config(*plan.partitions)
         self.watch = Watch(self)
         self.copied_before_election = set()
+        self.fabric.weather.spike_odds = plan.spike_odds
         self.fabric.weather.distance_s = lambda one, other: plan.distance_s * (one[:4] != other[:4])
 
     def _region(self, name, coordinators, brokers, stack):
