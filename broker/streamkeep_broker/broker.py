@@ -38,7 +38,9 @@ from streamkeep_proto.v1.coordinator_pb2 import BrokerHeartbeat, BrokerRegistere
 from streamkeep_proto.v1.replication_pb2 import FollowerHello
 
 DAMAGE_PATIENCE_S = 2.0
-"""How long a broker stays fenced while it reports damaged replicas, so that none of them is elected first."""
+"""The longest time for which a starting broker stays fenced to report its damaged replicas. Staying fenced
+keeps those replicas from being elected before the coordinator knows of the damage.
+"""
 
 _logger = logging.getLogger(__name__)
 

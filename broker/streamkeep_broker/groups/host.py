@@ -93,8 +93,8 @@ class GroupShard:
     def check_kafka_committer(self, name: str, sender: Identity) -> Member | None:
         """Raise StreamkeepError unless the Kafka client is a member of the group that may commit offsets.
 
-        Returns None for a member of a classic group. A KIP-848 member is returned, and the caller must check
-        each partition against it with `offsets.commit`.
+        Returns the member if it uses the KIP-848 protocol, so that `offsets.commit` can check that it owns
+        each partition. Returns None for the classic protocol, which has no such check.
         """
         group = self.store.existing_or_empty(name)
         if group.members and group.kind is GroupKind.CONSUMER:

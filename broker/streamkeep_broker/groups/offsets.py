@@ -40,9 +40,10 @@ from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
 
 PRODUCER_RETENTION_MS = 10 * 60_000
-"""How long a group remembers a transactional producer that belongs to no member.
+"""How long a group keeps its record of a transactional producer that is not linked to a group member.
 
-The record only serves to reject offsets that arrive after their transaction, which is at most seconds late.
+The record only serves to reject offset commits that arrive after their transaction has ended. Those are at
+most seconds late.
 """
 
 

@@ -33,7 +33,11 @@ from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest, WriteMarke
 
 
 class KafkaTransaction(NamedTuple):
-    """A Kafka producer's open transaction, with the epoch under which its offsets are stored."""
+    """Identifies the open transaction of a Kafka producer that is committing offsets.
+
+    `stored_epoch` is the producer epoch that the transaction coordinator assigned to this transaction. It can
+    be higher than the epoch that the client sends.
+    """
 
     transactional_id: str
     producer_id: int

@@ -63,7 +63,7 @@ class Presence:
         self._last_sent: tuple[int, list[Partition]] | None = None
         """The member epoch and the partitions of the latest assignment sent on this stream."""
         self._omitted: dict[Partition, int] = {}
-        """The revoked partitions, each with the number of the first assignment that omitted it."""
+        """For each revoked partition, the sequence number of the first assignment message that omitted it."""
         self._owned: frozenset[Partition] = frozenset()
         self._owned_number = 0
 
@@ -119,7 +119,7 @@ class Presence:
         return self._listed if current is self._last_sent else None
 
     def owns(self, partitions: Iterable[Partition], number: int) -> None:
-        """Record the partitions that the member reports owning after assignment `number`."""
+        """Record the partitions that the member says it owns, having seen the assignment message `number`."""
         self._owned, self._owned_number = frozenset(partitions), number
 
     def released(self, member: Member) -> Collection[Partition]:

@@ -23,7 +23,9 @@ Larger writes are split, and a crash may lose the later batches.
 """
 
 BARRIER_KEY, _ = to_record(group_change("", None))
-"""The key of a no-op tombstone. It changes nothing, because no group has an empty name."""
+"""The key of a tombstone that is written only to have followers acknowledge it, which confirms leadership. It
+changes nothing, because no group has an empty name.
+"""
 
 AbortTransaction = Callable[[str, bytes], Awaitable[None]]
 """Aborts a producer's open transaction, given its transactional id and incarnation id, and waits for the

@@ -88,7 +88,10 @@ class Host(ABC, Generic[S]):
     def _create_shard(self, log: ShardLog) -> S: ...
 
     def _restore_steps(self, shard: S) -> Iterable[None]:  # noqa: ARG002
-        """Return the steps of `restore`. Iterating over them does the work. By default there are none."""
+        """Return an iterable that builds a loaded partition's derived state, one short step per item.
+
+        Subclasses override this. By default there is nothing to build.
+        """
         return ()
 
     # --- requests ---

@@ -35,7 +35,9 @@ OPERATIONS: Final = {
 _RESOURCE_TYPE_CODES: Final = {name: code for code, name in RESOURCE_TYPES.items()}
 _OPERATION_CODES: Final = {name: code for code, name in OPERATIONS.items()}
 _COVERED_OPERATIONS: Final = {10: ("DescribeConfigs", "Describe"), 11: ("AlterConfigs", "Alter")}
-"""Kafka's operations that Streamkeep does not have, each with the operation that covers it."""
+"""Kafka's ACL operations that Streamkeep lacks, by code, each with the Streamkeep operation that includes
+it.
+"""
 
 
 def to_acl(binding: AclCreation) -> Acl:

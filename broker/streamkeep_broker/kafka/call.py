@@ -50,7 +50,7 @@ class Peer(Protocol):
 
     listener: str
     login: Login | None
-    """None on a listener without TLS and authentication."""
+    """The connection's authentication state, or None if the listener has neither TLS nor authentication."""
     access: AccessControl
     budget: StreamBudget
     rpcs: Mapping[UnaryMethod[Any, Any], UnaryHandler]
@@ -65,7 +65,9 @@ class Peer(Protocol):
     def send_ready_responses(self) -> None: ...
 
     def close(self, reason: str) -> None:
-        """Log the reason, read no more requests, and close once the earlier ones are answered."""
+        """Log the reason, stop reading requests, and close the connection once those already read are
+        answered.
+        """
         ...
 
 

@@ -52,7 +52,9 @@ _FIXED_CONFIGS: Final = (
     ("compression.type", "producer", ConfigType.STRING),
     ("remote.storage.enable", "false", ConfigType.BOOLEAN),
 )
-"""The ignored configs that tools read, with the values that describe how every topic behaves."""
+"""Kafka topic configs that have no effect in Streamkeep but that tools read, with the fixed values to
+report.
+"""
 
 
 @dataclass(slots=True)

@@ -38,7 +38,9 @@ MAX_UNANSWERED: Final = 128
 IDLE_S: Final = 600.0
 """A connection is closed if the broker has waited this long for a request, or for the rest of one."""
 PIECE_BYTES: Final = 128 * KIB
-"""A larger request is read, and charged to the broker's budget, in pieces of this size."""
+"""A request above this size is read in pieces of this size, each counted against the broker's memory
+limit.
+"""
 ARRIVAL_S: Final = 60.0
 """How long a client may take to send a large request, excluding time spent waiting for the broker's memory
 limit.
@@ -46,8 +48,9 @@ limit.
 ABANDONED_S: Final = 5.0
 """How long the requests that a client sent before it disconnected may still run."""
 BUDGET_POLL_S: Final = 1.0
-"""How often a connection that waits for memory checks again, in case freed memory was offered to an idle
-connection.
+"""How often a connection that is waiting for the broker's memory limit checks it again.
+
+The wake-up for freed memory is not enough, because it may go to an idle connection instead.
 """
 
 _logger = logging.getLogger(__name__)

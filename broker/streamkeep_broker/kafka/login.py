@@ -121,7 +121,9 @@ class Login:
         self._stream = stream
         self._identity: Identity | None = None
         self._is_in_use = False
-        """Whether the identity is final: it came from SASL, or a request has been served with it."""
+        """Whether the connection's principal can no longer change, because SASL authentication has completed
+        or a request has been served under that principal.
+        """
         self._mechanism = ""
         self._is_exchanging = False
         self._scram: scram.ServerExchange | None = None
@@ -145,7 +147,11 @@ class Login:
             self._stop_waiting()
 
     async def admit(self, prefix: RequestPrefix) -> bool:
-        """Return whether the client may send this request. Raises MalformedError if it breaks a limit."""
+        """Return whether the client may send this request, given how far it has authenticated.
+
+        Raises MalformedError if the request interrupts a SASL exchange, or if the client has sent too many
+        bytes without authenticating.
+        """
         if self._identity is None and not self._unauthenticated_bytes:
             # A client that needs no SASL may stay idle after ApiVersions, so its time limit must end here.
             with suppress(RefusedError):

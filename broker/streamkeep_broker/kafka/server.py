@@ -123,7 +123,11 @@ class KafkaListener:
             del self._connections[connection]
 
     async def _wait_until_started(self) -> bool:
-        """Wait briefly until the metadata lists this broker, so that no client finds an empty cluster."""
+        """Wait briefly until the cluster metadata lists this broker as live, and return whether it does.
+
+        Without this wait, a client that connects during startup could be told that the cluster has no
+        brokers.
+        """
         broker = self._shared.broker
         for _ in range(START_POLLS):
             if self._has_started or (broker.access.is_loaded and broker.image().is_live(broker.settings.id)):

@@ -1,4 +1,7 @@
-"""The file in which a mirror's log records the latest cut that it has applied. Blocking.
+"""The file in which a mirrored partition's log records its latest *cut*. Blocking.
+
+A cut is a truncation that the cluster metadata orders for a mirror topic, for example at a failover. It is
+identified by a leader epoch.
 
 A log that has ever been a mirror has this file, even if it was never cut. Recovery therefore knows, before
 the cluster's metadata arrives, that the log may hold compacted batches which were never committed here.
@@ -17,14 +20,18 @@ _MAX_DIGITS = 10
 
 
 def write_cut_epoch(disk: Disk, directory: Path, leader_epoch: int) -> None:
-    """Durably record that the log has applied every cut up to this leader epoch. Raises OSError."""
+    """Durably record that a mirror's log has applied all ordered truncations up to this leader epoch.
+
+    Raises OSError.
+    """
     disk.write_file(directory / CUT_EPOCH_NAME, seal([_TITLE, str(leader_epoch)]))
 
 
 def read_cut_epoch(disk: Disk, directory: Path) -> int | None:
-    """Return the leader epoch of the latest cut that the log has applied, or None if it was never a mirror.
+    """Return the leader epoch of the latest ordered truncation (cut) that a mirror's log has applied.
 
-    Returns 0 if the log has applied no cut or the file is damaged. Raises OSError.
+    Returns None if the log was never a mirror, and 0 if it has applied no cut or the file is damaged. Raises
+    OSError.
     """
     path = directory / CUT_EPOCH_NAME
     if not disk.exists(path):

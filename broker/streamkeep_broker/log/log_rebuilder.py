@@ -75,7 +75,9 @@ class LogRebuilder:
         await self._carry_out(log_dir, log, partial(self._truncate_fully, log_dir, log, offset))
 
     async def record_cut(self, log_dir: OpenDirectory, log: PartitionLog, leader_epoch: int) -> None:
-        """Durably record the latest cut that a mirror's log has applied. See `LogManager.record_cut`."""
+        """Durably record the latest truncation (cut) that a mirror's log has applied. See
+        `LogManager.record_cut`.
+        """
         await self._carry_out(log_dir, log, partial(self._record_cut, log_dir, log, leader_epoch))
 
     async def quarantine(self, log_dir: OpenDirectory, log: PartitionLog) -> None:

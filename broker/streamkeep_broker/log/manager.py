@@ -316,8 +316,9 @@ class LogManager:
         log is unchanged, truncated or partly truncated. Appends are rejected while the truncation runs, and
         it continues even if the caller is cancelled.
 
-        A log that is compacted beyond `offset` is emptied instead. With `keeps_copied`, which is for mirrors,
-        only this replica's own compaction counts, and not batches that arrived already compacted.
+        If compaction has gone beyond `offset`, the whole log is emptied instead. Mirrors can set
+        `keeps_copied`, so that this happens only if this replica did that compaction itself, and not if it
+        copied batches that were already compacted.
 
         Raises StorageFailedError, DiskFullError, CorruptLogError (also if the log has defects), or
         OffsetOutOfRangeError if `offset` is below the log start offset.
@@ -334,9 +335,10 @@ class LogManager:
         await self._rebuilder.truncate_fully(self._logs.open_directory_of(log), log, offset)
 
     async def record_cut(self, log: PartitionLog, leader_epoch: int) -> None:
-        """Durably record that a mirror's log has applied all cuts up to this leader epoch (0 = none).
+        """Durably record that a mirror's log has applied all ordered truncations (cuts) up to this leader
+        epoch.
 
-        Raises StorageFailedError or DiskFullError.
+        An epoch of 0 means that there has been none. Raises StorageFailedError or DiskFullError.
         """
         await self._rebuilder.record_cut(self._logs.open_directory_of(log), log, leader_epoch)
 

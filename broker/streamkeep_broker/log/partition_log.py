@@ -210,13 +210,19 @@ class PartitionLog:
     log_end_offset: int
     compacted: Extent
     cut_epoch: int | None
-    """The leader epoch of the latest cut that was applied, or None if the log was never a mirror."""
+    """The leader epoch of the latest truncation (cut) that this log has applied as a mirror. It is 0 if there
+    has been none, and None if the log was never a mirror.
+    """
     is_mirror: bool
     """Whether the log is a copy from another cluster. Retention limits do not apply to such a log."""
     compaction_limit: int
-    """The offset below which a mirror may be compacted. The records above it may be cut by a failover."""
+    """The offset below which a mirror may be compacted. A failover may still truncate the records above
+    it.
+    """
     skipped_offsets: range
-    """The offsets that the latest failover filled with empty batches."""
+    """The offsets that the latest failover from another cluster skipped, by filling them with empty
+    batches.
+    """
     leader_epochs: LeaderEpochs
     producers: ProducerStates
     is_disk_behind: Callable[[], bool]
@@ -687,8 +693,9 @@ class PartitionLog:
     def _retained_since_ms(self, number: int) -> int:
         """Return the time from which retention measures the age of the segment at index `number`.
 
-        Skipped offsets have no timestamps, so they age from when they were written. Deleting them at once
-        would move the log start past the offsets of groups that have missed no record.
+        This is normally the segment's greatest timestamp. The empty batches with which a mirror skips offsets
+        have no timestamps, so the file's modification time also counts for their segments. Deleting those at
+        once would put committed offsets out of range, although the groups have missed no record.
         """
         segment, skipped = self._segments.all[number], self.skipped_offsets
         largest_ms = self._segments.largest_timestamp_ms(number)

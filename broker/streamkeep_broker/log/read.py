@@ -82,7 +82,9 @@ class _Bound(NamedTuple):
     position: int
     end_offset: int
     next_offset: int | None
-    """The offset at `position`, if that is the current end of the segment."""
+    """The offset that begins at byte `position` if that is the current end of the segment, and otherwise
+    None.
+    """
 
 
 class LogReader:

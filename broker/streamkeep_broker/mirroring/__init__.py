@@ -1,1 +1,3 @@
-"""The broker's part in mirroring: the mirror state of partitions, their cuts, and the frames they store."""
+"""The broker's part in mirroring topics from another cluster: storing copied batches and truncating
+mirrors.
+"""

@@ -1,8 +1,10 @@
-"""Applies the cuts in a topic's mirror record to this broker's replicas.
+"""Truncates this broker's replicas of mirror topics as the cluster metadata orders, for example at a
+failover.
 
-A cut voids the records at and above an offset that were written before a leader epoch. Every replica applies
-its cuts before it leads or follows in that epoch or a later one, and then records the epoch in its directory.
-A crash in between only repeats the truncation, because nothing was appended meanwhile.
+Such an order is a *cut*. It has an offset and a leader epoch, and discards the records at and above that
+offset which were written before that epoch. Every replica applies its cuts before it leads or follows in that
+epoch or a later one, and then records the epoch in its directory. A crash in between only repeats the
+truncation, because nothing was appended meanwhile.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
 )
 
 RETRY_S = 1.0
-"""The delay before a cut is tried again after an error such as a full disk."""
+"""The delay before a mirror's truncation is tried again after an error such as a full disk."""
 
 TRUNCATION_POLL_S = 0.01
 
@@ -34,14 +36,14 @@ _logger = logging.getLogger(__name__)
 
 
 class Replica(Protocol):
-    """The parts of a `Partition` that are needed to cut its log."""
+    """The parts of a `Partition` that are needed to truncate a mirror's log."""
 
     log: PartitionLog
     is_truncating: bool
 
 
 class Cutter:
-    """Cuts the logs of mirror topics in the background.
+    """Applies, in the background, the truncations (cuts) that the cluster metadata orders for mirror topics.
 
     `on_end` is called with a partition's topic id and number when its cuts have been applied or have failed.
     The caller then checks `is_due` again.
@@ -62,9 +64,11 @@ class Cutter:
         self._in_progress: dict[PartitionLog, asyncio.Task[None]] = {}
 
     def is_due(self, log: PartitionLog, mirror: PartitionMirror) -> bool:
-        """Return whether the replica must neither lead nor follow yet.
+        """Return whether a mirror's log has truncations (cuts) to apply before its replica may lead or
+        follow.
 
-        That is so until the log's directory records the latest cut, and that the log has been a mirror.
+        This stays true until the latest cut is recorded on disk. It is also true for a new mirror without
+        cuts, until its directory records that the log is a mirror.
         """
         if log in self._in_progress:
             return True
@@ -73,14 +77,19 @@ class Cutter:
         return bool(mirror.cuts) and mirror.cuts[-1].leader_epoch > log.cut_epoch
 
     def begin(self, replica: Replica, cuts: Sequence[MirrorCut]) -> None:
-        """Start applying the cuts, unless that is in progress. The replica must neither lead nor follow."""
+        """Start applying the truncations (cuts) to the replica's log, unless that is already in progress.
+
+        The replica must be neither leading nor following.
+        """
         log = replica.log
         if log not in self._in_progress and not log.defects and self._is_usable(log):
             task = self._in_progress[log] = run_watched(self._cut(replica, cuts), self._on_failure)
             task.add_done_callback(partial(self._ended, log))
 
     async def stop(self) -> None:
-        """Cancel the cuts that are in progress. The broker's next start repeats them."""
+        """Cancel the truncations of mirror logs that are in progress. The broker's next start repeats
+        them.
+        """
         await cancel_and_wait(*self._in_progress.values())
 
     async def _cut(self, replica: Replica, cuts: Sequence[MirrorCut]) -> None:
@@ -96,7 +105,7 @@ class Cutter:
             if self._is_usable(log):
                 await self._logs.record_cut(log, cuts[-1].leader_epoch if cuts else 0)
         except StreamkeepError as error:
-            _logger.error("could not cut mirror partition %s, will retry: %s", log.name, error)
+            _logger.error("could not truncate mirror partition %s, will retry: %s", log.name, error)
             if isinstance(error, CorruptLogError):
                 log.owner.log_damaged(error.message)
             await self._clock.sleep(RETRY_S)
@@ -112,16 +121,17 @@ class Cutter:
 
 
 async def apply_cut(logs: LogManager, log: PartitionLog, cut: MirrorCut) -> None:
-    """Remove the records that a cut declares void. The log must have no records that were written after it.
+    """Truncate a mirror's log to the offset in `cut`, an order from the cluster metadata.
 
-    If compaction has used void records to remove earlier ones, the whole log is discarded, so that the link
-    copies the partition again. Raises the errors of `LogManager.truncate`.
+    The log must have no records from the cut's leader epoch or later. If compaction has removed older records
+    in favour of those being truncated, the whole log is emptied, and the mirror link copies the partition
+    again. A cut of kind CUT_RESTART always empties the log. Raises the errors of `LogManager.truncate`.
     """
     if log.log_end_offset == cut.offset and (cut.kind != CUT_RESTART or not log.size_bytes):
         return
     if log.log_end_offset < cut.offset and cut.kind != CUT_RESTART:
         return
-    _logger.info("cutting %r at offset %d for leader epoch %d", log, cut.offset, cut.leader_epoch)
+    _logger.info("truncating mirror %r to offset %d for leader epoch %d", log, cut.offset, cut.leader_epoch)
     if cut.kind == CUT_RESTART or cut.offset < log.log_start_offset:
         await logs.truncate_fully(log, cut.offset)
     else:

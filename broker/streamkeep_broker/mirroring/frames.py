@@ -1,4 +1,4 @@
-"""Prepares the frames of a mirror's log: copied frames, abort markers, and empty frames for gaps. Pure."""
+"""Builds the stored batches (frames) of a mirror's log: copies, abort markers and empty gap fillers. Pure."""
 
 from __future__ import annotations
 
@@ -29,13 +29,12 @@ from streamkeep_proto.v1.records_pb2 import MARKER_ABORT, MARKER_COMMIT, MARKER_
 
 
 def restamped(frames: bytes, leader_epoch: int) -> Iterator[bytes]:
-    """Validate another cluster's frames one by one, and yield each header and payload for the local log.
+    """Validate stored batches (frames) from another cluster, and yield their bytes for the local log.
 
-    Each header gets this leader epoch and a new checksum; all other bytes stay. Every reader can decode a
-    frame that passes. The topic's limits on size, keys and timestamps do not apply, because the source
-    accepted the records.
-
-    Raises CorruptBatchError, InvalidBatchError, InvalidTimestampError or UnknownCodecError.
+    Each batch yields its header, with `leader_epoch` and a new checksum, and then its unchanged records. The
+    records are checked to be decodable. The topic's limits on size, keys and timestamps do not apply, because
+    the source cluster accepted the records. Raises CorruptBatchError, InvalidBatchError,
+    InvalidTimestampError or UnknownCodecError.
     """
     position = 0
     while position < len(frames):
@@ -51,7 +50,10 @@ def restamped(frames: bytes, leader_epoch: int) -> Iterator[bytes]:
 def abort_markers(
     transactions: Mapping[int, OpenTransaction], base_offset: int, *, leader_epoch: int, now_ms: int
 ) -> bytes:
-    """Return frames, from `base_offset` on, that abort these open transactions, given by producer id."""
+    """Return serialized abort markers for these open transactions, at the offsets from `base_offset` on.
+
+    `transactions` is keyed by producer id.
+    """
     pieces: list[bytes] = []
     for offset, (producer_id, transaction) in enumerate(transactions.items(), start=base_offset):
         marker = marker_batch(producer_id, transaction.producer_epoch + 1, commit=False, now_ms=now_ms)
@@ -68,7 +70,9 @@ def abort_markers(
 
 
 def empty_frames(base_offset: int, end_offset: int, *, leader_epoch: int, now_ms: int) -> bytes:
-    """Return frames without records that cover the offsets from `base_offset` up to `end_offset`."""
+    """Return serialized batches without records that fill the offsets from `base_offset` up to
+    `end_offset`.
+    """
     return b"".join(
         compacted_frame(offset, min(offset + MAX_RECORDS_PER_BATCH, end_offset), Stamp(leader_epoch, now_ms))
         for offset in range(base_offset, end_offset, MAX_RECORDS_PER_BATCH)

@@ -1,4 +1,4 @@
-"""What a topic's mirror record means for one of its partitions. Pure."""
+"""Derives one partition's mirroring state from its topic's metadata (the MirrorRecord). Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,11 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, MirrorCut, MirrorProm
 
 
 class PartitionMirror(NamedTuple):
-    """A topic's mirror record, with the cuts (oldest first) and the latest promotion of one partition."""
+    """One partition's mirroring state, taken from its topic's metadata (`record`).
+
+    `cuts` are the truncations that were ordered for the partition, oldest first. `promotion` tells where the
+    partition last changed from a mirror to a writable partition.
+    """
 
     record: MirrorRecord
     cuts: list[MirrorCut]
@@ -22,7 +26,9 @@ class PartitionMirror(NamedTuple):
 
     @property
     def is_mirror(self) -> bool:
-        """Whether the partition is written through MirrorAppend, by a link or by a failover."""
+        """Whether the partition is a copy from another cluster, which only a mirror link or a failover may
+        write.
+        """
         return self.record.state in MIRROR_STATES
 
     @property
@@ -31,10 +37,10 @@ class PartitionMirror(NamedTuple):
 
 
 class MirrorIndex:
-    """Looks up the mirror state of partitions.
+    """Looks up the mirroring state of partitions in their topics' metadata.
 
-    It remembers the last topic that it indexed, because a metadata change visits a topic's partitions one
-    after another, and each lookup would otherwise scan the cuts and promotions of all partitions.
+    The last topic's state is cached by partition, because a metadata change visits a topic's partitions one
+    after another. Each lookup would otherwise scan the entries of all partitions.
     """
 
     def __init__(self) -> None:
@@ -44,7 +50,9 @@ class MirrorIndex:
         self._branches: dict[int, int] = {}
 
     def find(self, topic: TopicImage, partition: int) -> PartitionMirror | None:
-        """Return the partition's mirror state, or None if its topic has never been mirrored or frozen."""
+        """Return the partition's mirroring state, or None if its topic has never been a mirror or
+        read-only.
+        """
         record = topic.mirror
         if record is None:
             return None
@@ -61,9 +69,10 @@ class MirrorIndex:
 
 
 def first_local_offset(promotion: MirrorPromotion, copied: EpochEnd) -> int:
-    """Return the offset from which a promoted log holds the batches of this cluster's own producers.
+    """Return the offset at which a former mirror's copied records end and locally produced ones begin.
 
-    `copied` is the log's answer for the last leader epoch before the promotion. It is exact as long as the
-    log knows such an epoch. Once retention has removed them all, only the offset in the metadata remains.
+    `copied` is the log's end offset for the last leader epoch before the mirror became writable (its
+    promotion). If retention has removed all epochs that old, the offset in `promotion` is used instead,
+    capped at `copied.end_offset`.
     """
     return copied.end_offset if copied.epoch else min(promotion.offset, copied.end_offset)

@@ -40,8 +40,9 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 CHECK_INTERVAL_S = 0.5
-"""The interval between checks for lagging replicas. A rejected proposal waits for the next check, because
-otherwise each of thousands of acknowledgements could trigger it again."""
+"""The interval between checks for lagging replicas. A rejected ISR change is not proposed again until the
+next check, because every acknowledgement from a follower could otherwise trigger it.
+"""
 
 PARTITIONS_PER_TURN = 200
 """The number of partitions checked before yielding to the event loop."""

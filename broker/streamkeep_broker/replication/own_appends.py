@@ -44,7 +44,7 @@ def append_marker(
 
     If the partition has already seen this producer epoch, the request is a retry. Nothing is appended then,
     because a second marker could end a later transaction. The future gives -1 once the original marker is
-    replicated. It also gives -1 if a mirror or a frozen topic drops the marker.
+    replicated. It also gives -1 if the marker is not stored because the topic is a mirror or read-only.
 
     `client_epoch` is given for a Kafka producer whose sequence numbers continue in its next transaction.
     """
@@ -67,9 +67,10 @@ def append_marker(
 
 
 def _has_hanging_transaction(partition: Partition, producer_id: int, marker_epoch: int) -> bool:
-    """Return whether the producer's open transaction is older than the one that a marker of this epoch ends.
+    """Return whether the producer has an open transaction from before the one that this marker ends.
 
-    Such a transaction has lost its own marker, and must not be committed by a later one.
+    A marker's epoch is one more than its transaction's. An older open transaction never got its own marker,
+    and must not be committed by this one.
     """
     transaction = partition.log.transactions.open.get(producer_id)
     return transaction is not None and transaction.producer_epoch < marker_epoch - 1

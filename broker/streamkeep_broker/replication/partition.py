@@ -111,11 +111,11 @@ class Partition:
         self.is_internal = False
         """Whether only brokers may write to the partition."""
         self.mirror: PartitionMirror | None = None
-        """The mirror state, or None if the topic has never been mirrored or frozen."""
+        """The partition's mirroring state, or None if its topic has never been a mirror or read-only."""
         self.is_truncating = False
         """Whether the follower is truncating the log or is about to."""
         self.produced_bytes = self.fetched_bytes = 0
-        """Traffic since the last scrape of the metrics."""
+        """The bytes produced to and fetched from this replica since the metrics were last scraped."""
         self.on_moved: Callable[[], None] = _ignore
         self.on_isr_due: Callable[[Partition], None] = _ignore_partition
         self.on_damaged: Callable[[Partition], None] = _ignore_partition
@@ -208,7 +208,9 @@ class Partition:
             self._readers.notify_image_changed()
 
     def set_mirror(self, mirror: PartitionMirror) -> None:
-        """Adopt the topic's mirror state. Call `apply` next, because a new state has a new leader epoch."""
+        """Store the partition's new mirroring state. Call `apply` next, because the leader epoch changes with
+        it.
+        """
         if self.mirror is None or self.mirror.record.version != mirror.record.version:
             self.log.compaction_limit = 0  # a cut may have voided the restore point
         self.mirror = mirror
@@ -276,10 +278,11 @@ class Partition:
         self._notify_leadership_changed()
 
     def _lead_mirrored(self, leadership: Leadership, mirror: PartitionMirror) -> None:
-        """Prepare a new leader epoch of a topic that is, or once was, a mirror or frozen.
+        """Set up a new leader of a topic that is, or once was, a mirror or frozen (read-only).
 
-        Copied producers are forgotten at every election, because recovery and replication rebuild their state
-        from the log.
+        If a mirror has become writable, the producer state from its copied batches is dropped, because those
+        producer ids belong to another cluster. This is repeated at every election, because recovery and
+        replication rebuild that state from the log.
         """
         leadership.frozen = mirror.record if mirror.is_frozen else None
         if mirror.promotion is not None and not mirror.is_mirror:
@@ -335,7 +338,8 @@ class Partition:
     def check_clients_may_write(self) -> None:
         """Raise InternalTopicError or ReadOnlyTopicError if only brokers or a mirror link may write.
 
-        A frozen partition passes this check, because its leader still answers retries of stored batches.
+        A frozen (read-only) partition passes this check, because its leader still answers retries of batches
+        that it stored earlier.
         """
         if self.is_internal:
             raise InternalTopicError(f"clients cannot write to {self.name}")
@@ -343,10 +347,11 @@ class Partition:
             raise read_only_error(self.log.topic, self.mirror.record)
 
     def drops_marker(self, producer_id: int) -> bool:
-        """Return whether a transaction marker for this local producer must be answered without being stored.
+        """Return whether this producer's transaction marker must be acknowledged without being stored.
 
-        A mirror's log must stay identical to its source's. A frozen log stores only the markers that end its
-        open transactions, so that its end is final once none is open.
+        A mirror stores no local markers, because its log must stay identical to the source cluster's. A
+        frozen (read-only) partition stores only the markers of its open transactions, so that its end offset
+        is final once they have ended.
         """
         mirror = self.mirror
         if mirror is None:

@@ -286,7 +286,8 @@ class Partitions:
         """Make the replica a leader or a follower, as the partition's metadata says.
 
         A damaged replica may be kept from either role. If other replicas have its data, its log is emptied so
-        that it can be replicated again. A mirror's replica takes neither role until it has applied its cuts.
+        that it can be replicated again. A mirror's replica takes neither role until it has applied the
+        truncations that the metadata orders.
         """
         hint = leader_hint(self._image, image)
         self._reports.image_changed(partition, image)
@@ -419,7 +420,9 @@ class Partitions:
             partition.resign(error)
 
     async def stop(self) -> None:
-        """Stop creating the logs of new replicas, and cancel cuts and the resets of damaged replicas."""
+        """Stop creating the logs of new replicas, and cancel mirror truncations and resets of damaged
+        replicas.
+        """
         self._pending_logs.clear()
         await self._cutter.stop()
         await self._replica_reset.stop()

@@ -96,5 +96,6 @@ def _check_epoch(log: PartitionLog, image: PartitionImage) -> None:
     if log.leader_epochs.latest > image.leader_epoch:
         raise StorageFailedError(
             f"{log.name} was written under leader epoch {log.leader_epochs.latest}, and the "
-            f"cluster is at {image.leader_epoch}: its metadata was rolled back, or the directory is foreign"
+            f"cluster is at {image.leader_epoch}: the cluster's metadata was rolled back, or the log "
+            "directory comes from another cluster"
         )

@@ -2,13 +2,14 @@
 
 A replica is in trouble while its data is corrupt or lost. It is also in trouble while its partition has no
 leader and it is neither in sync nor eligible, because it may have the longest remaining log. What it may do
-depends on the coordinator's response to its reports, and on whether it is a member (in sync or eligible):
+depends on the coordinator's response to its reports, and on whether it is *electable*, which means in the
+ISR or among the eligible leader replicas (ELR):
 
-  corrupt, a member                       leads and follows as the image says, and is reported
-  lost (its files are gone)               follows, but does not lead before a report is accepted
-  lost, reported, and the only member     is no longer in trouble: no replica has more data
-  either, no member                       neither leads nor follows
-  the same, and others have the data      is reset
+- A corrupt replica that is electable is reported, and leads or follows as the cluster metadata says.
+- A replica whose files are lost may follow, but does not lead until the coordinator has accepted its report.
+  If it is then the only electable replica, it is no longer in trouble, because no other has more data.
+- A corrupt or lost replica that is not electable neither leads nor follows. Once the coordinator confirms
+  that other replicas have the data, its log is emptied and replicated again.
 
 An empty log must not lead before its loss is reported, because its followers would discard their records.
 """

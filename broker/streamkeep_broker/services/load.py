@@ -10,13 +10,13 @@ from streamkeep_common.seams.running_time import TICK_S
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, DescribeLoadRequest
 
 SAMPLES = 100
-"""The number of samples kept: ten seconds' worth."""
+"""The number of load samples from which overload is judged. They cover ten seconds."""
 
 MAX_WEIGHT = 10
-"""The most ticks that one sample counts for. A late sample also counts for the ticks that were missed."""
+"""The most times that one load sample is counted. A late sample also stands in for those that were missed."""
 
 LATE_S = 0.1
-"""An event loop that is this late is starved of CPU or has too much to do in each pass."""
+"""An event loop lag of this much or more counts as a sign of overload."""
 
 
 class LoadService:

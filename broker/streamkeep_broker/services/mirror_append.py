@@ -1,7 +1,9 @@
-"""The MirrorAppend stream, through which a mirror link stores another cluster's frames under their offsets.
+"""The MirrorAppend stream, through which a mirror link stores another cluster's batches at their offsets.
 
-A partition has at most one subscription, and a subscription lasts for at most one leader epoch. Every change
-of a topic's mirror state raises the leader epoch, so nothing from a link is stored after a promotion.
+A *link* is the process that copies topics between clusters. It subscribes to a partition, and then sends its
+batches in messages called *pushes*. A partition has at most one subscription, which lasts for at most one
+leader epoch. Every change of a topic's mirror state raises the leader epoch, so nothing from a link is stored
+after the topic has become writable.
 """
 
 from __future__ import annotations
@@ -51,14 +53,16 @@ TURN_S = 0.005
 """How long a stream validates and appends frames before it lets other tasks run."""
 
 MAX_SKIP = 1 << 32
-"""The most offsets that one push may skip. Their empty frames take 3 MiB."""
+"""The most offsets that one message from a mirror link may skip. The empty batches that fill them take 3
+MiB.
+"""
 
 MirrorServerStream = ServerStream[MirrorAppendRequest, MirrorAppendResponse]
 
 
 @dataclass(eq=False, slots=True)
 class Subscription:
-    """A stream's right to append to one partition during one leader epoch."""
+    """A mirror link's exclusive right to append to one partition during one leader epoch."""
 
     id: int
     stream: MirrorStream
@@ -67,7 +71,7 @@ class Subscription:
 
 
 class MirrorAppendService(StreamService):
-    """Serves MirrorAppend streams, and tracks the lag that the links report."""
+    """Serves the streams on which mirror links append batches from another cluster, and tracks their lag."""
 
     def __init__(
         self, *, partitions: Partitions, budget: Budget, clock: Clock, access: AccessControl
@@ -80,8 +84,11 @@ class MirrorAppendService(StreamService):
         self.writers: dict[Partition, Subscription] = {}
         """The current subscription of each partition that has one."""
         self.restorable_at_s: dict[Partition, float] = {}
-        """For each mirror partition that this broker leads: when its link requested the latest stored restore
-        point, by the monotonic clock. Until the link reports that, it is when the leadership began.
+        """For each mirror partition that this broker leads, the monotonic time from which its lag is
+        measured.
+
+        It is when the link requested the latest snapshot of the source cluster (restore point) that has been
+        copied. Until the mirror link reports one, it is when this broker became the leader.
         """
         partitions.on_leadership.append(self._leadership_changed)
 
@@ -89,7 +96,7 @@ class MirrorAppendService(StreamService):
         return Service(MIRROR_SERVICE, {}, {MIRROR_APPEND: self.handle})
 
     async def handle(self, stream: MirrorServerStream) -> None:
-        """Serve a link's stream until it half-closes or disconnects, or the broker stops."""
+        """Serve a mirror link's stream until the link half-closes or disconnects, or the broker stops."""
         await self.serve(MirrorStream(self, stream))
 
     def lag_by_link(self) -> dict[str, float]:
@@ -112,7 +119,10 @@ class MirrorAppendService(StreamService):
 
 
 class PendingResult(PendingAppend):
-    """A start or a push that waits for the high watermark. `charge` is its share of the in-flight bytes."""
+    """A mirror link's subscription request or append, whose result waits until the log is replicated.
+
+    `charge` is the number of bytes that it counts against the limit on in-flight bytes.
+    """
 
     __slots__ = ("charge", "end_offset", "subscription")
 
@@ -168,7 +178,9 @@ class MirrorStream:
             self._queue(MirrorResult(subscription=subscription.id, error=to_proto(error)))
 
     def answer(self, pending: PendingResult) -> None:
-        """Queue the result of a start or a push that has been replicated or has failed."""
+        """Queue the result of a mirror link's subscription request or append, once it is replicated or has
+        failed.
+        """
         if not self._is_open:
             return
         subscription = pending.subscription
@@ -250,7 +262,10 @@ class MirrorStream:
             self._turn_ends_s = clock.monotonic() + TURN_S
 
     def _authorize(self, topic_id: bytes) -> None:
-        """Require `alter` as well as `write`, because a push chooses producer ids and can delete records."""
+        """Raise unless the mirror link has both the `write` and the `alter` permission on the topic.
+
+        `write` alone is not enough, because a link can choose producer ids and delete records.
+        """
         caller = self._caller
         if caller is not None and (
             refusal := caller.check_topic_id(WRITE, topic_id) or caller.check_topic_id(ALTER, topic_id)
@@ -325,7 +340,11 @@ class MirrorStream:
 
 
 def _store(subscription: Subscription, push: MirrorPush, frames: bytes, *, now_ms: int) -> int:
-    """Apply a push whose `frames` have been validated and restamped, and return the bytes appended."""
+    """Apply one message (push) from a mirror link to its partition, and return the bytes appended.
+
+    `frames` are the message's batches, already validated and given the local leader epoch. The message may
+    also abort open transactions, skip offsets, and advance the log start offset and the compaction limit.
+    """
     partition, leadership = subscription.partition, subscription.leadership
     log, leader_epoch = partition.log, leadership.leader_epoch
     size_bytes = log.size_bytes
@@ -356,7 +375,11 @@ def _store(subscription: Subscription, push: MirrorPush, frames: bytes, *, now_m
 
 
 def _check_may_abort(partition: Partition, push: MirrorPush) -> None:
-    """Raise InvalidRequestError if a push's abort markers would take offsets that the source still uses."""
+    """Raise InvalidRequestError unless a mirror's abort markers fit into the offsets that `push` skips.
+
+    Any other offset may be needed for a record of the source cluster. The check does not apply during a
+    failover, after which nothing more is copied.
+    """
     assert partition.mirror is not None
     log = partition.log
     markers = len(log.transactions.open)

@@ -43,8 +43,8 @@ from streamkeep_proto.v1.broker_pb2 import (
 TURN_S = 0.01
 """The time that all produce streams together may spend appending before they yield to other tasks."""
 LONG_S = 0.05
-"""An append that takes this long makes its stream, and the streams with slow appends, pause for the same
-time.
+"""After an append that took at least this long, its stream pauses for as long as the append took. Other
+streams' slow appends wait too.
 
 A batch that decompresses to the limit takes about 200 ms. The pause lets acknowledgements go out, which needs
 several event loop iterations.

@@ -1,4 +1,8 @@
-"""RestorePointService: takes restore points for mirror links. restore_points.proto describes the protocol."""
+"""RestorePointService: takes the restore points to which a mirror can go back in a failover.
+
+A restore point is a set of log end offsets and group offsets that splits no committed transaction.
+restore_points.proto describes the protocol.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,9 @@ from streamkeep_proto.v1.restore_points_pb2 import (
 )
 
 HOLDS_MS = (250, 500, 1_000)
-"""The length of the hold in each attempt. Only an overloaded cluster needs more than the first."""
+"""How long transaction commits are paused in each successive attempt to take a restore point. Only an
+overloaded cluster needs more than the first attempt.
+"""
 MAX_PARTITIONS = 100_000
 MAX_GROUP_PATTERNS = 1_000
 PARTITIONS_PER_CALL = 1_000
@@ -67,7 +73,11 @@ T = TypeVar("T")
 
 
 class RestorePointsService:
-    """Takes restore points, and serves the calls that other brokers make to take theirs."""
+    """Takes restore points: snapshots of log end offsets and group offsets that split no committed
+    transaction.
+
+    It also serves the calls that other brokers make to take theirs.
+    """
 
     def __init__(
         self,
@@ -95,7 +105,11 @@ class RestorePointsService:
         return Service(methods.RESTORE_POINT_SERVICE, unary, streams={})
 
     async def take(self, request: TakeRestorePointRequest, _call: CallInfo) -> TakeRestorePointResponse:
-        """Take a restore point. If a commit goes ahead because a hold was too short, try a longer hold."""
+        """Take a consistent snapshot of log end offsets and group offsets (a restore point).
+
+        Transaction commits are paused meanwhile. If the pause ends too early and a transaction commits, the
+        attempt is repeated with a longer pause.
+        """
         if any(each not in self._peers.image.topics for each in request.topic_ids):
             await self._update_metadata()
         if (level := self._peers.image.feature_level) < MIRROR_FEATURE_LEVEL:
@@ -172,7 +186,9 @@ class RestorePointsService:
 
 
 class _Attempt:
-    """One attempt to take a restore point, using the leaders that one metadata image names."""
+    """One attempt to take a consistent snapshot of offsets (a restore point) from the leaders listed in
+    `image`.
+    """
 
     def __init__(
         self, peers: Peers, image: ClusterImage, request: TakeRestorePointRequest, clock: Clock
@@ -184,7 +200,11 @@ class _Attempt:
         self._topics = _requested_topics(image, request.topic_ids)
 
     async def run(self, hold_ms: int) -> RestorePoint:
-        """Return the point. Raises RestorePointUnavailableError if a commit was decided during the reads."""
+        """Pause transaction commits for up to `hold_ms`, read all offsets, and return them as a restore
+        point.
+
+        Raises RestorePointUnavailableError if a transaction committed before the reads had finished.
+        """
         starts, stable = await _all(
             [self._list(EARLIEST, READ_COMMITTED), self._list(LATEST, READ_COMMITTED)]
         )
@@ -214,7 +234,11 @@ class _Attempt:
         return point
 
     async def _hold(self, host: int, hold_ms: int, holds: dict[int, int]) -> Sequence[int]:
-        """Hold one broker's commits, add the hold's id to `holds`, and return the partitions it covers."""
+        """Ask the broker `host` to pause transaction commits, and store the id for ending the pause in
+        `holds`.
+
+        Returns the `__transaction_state` partitions whose commits that broker has paused.
+        """
         response = await self._peers.call(host, methods.HOLD_COMMITS, HoldCommitsRequest(hold_ms=hold_ms))
         raise_if_error(response.error)
         holds[host] = response.hold_id
@@ -274,14 +298,19 @@ class _Attempt:
                 yield leader, items[first : first + PARTITIONS_PER_CALL]
 
     def _hosts(self, internal_topic: str) -> list[int]:
-        """Return the brokers that lead an internal topic's partitions, which is none before its first use."""
+        """Return the brokers that lead an internal topic's partitions, or an empty list if it does not exist
+        yet.
+        """
         topic = self._image.topic(internal_topic)
         return (
             [] if topic is None else sorted({_leader(topic, each) for each in range(len(topic.partitions))})
         )
 
     def _check_covered(self, internal_topic: str, answered: Iterable[Sequence[int]]) -> None:
-        """Raise unless the hosts that responded together serve every partition of the internal topic."""
+        """Raise LeaderNotAvailableError unless every partition of the internal topic is in `answered`.
+
+        `answered` has one list of partition numbers for each broker that responded.
+        """
         topic = self._image.topic(internal_topic)
         missing = set(range(len(topic.partitions) if topic else 0)).difference(*answered)
         if missing:

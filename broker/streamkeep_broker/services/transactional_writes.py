@@ -61,9 +61,8 @@ class _Transaction(NamedTuple):
 class _HeldBatch(NamedTuple):
     batch: RecordBatch
     leader_epoch: int
-    """The partition's leader epoch when the batch arrived.
-
-    Adding it to the transaction is valid only for this epoch.
+    """The partition's leader epoch when the batch arrived. The batch is rejected if the epoch has changed
+    since.
     """
     pending: PendingAppend
 

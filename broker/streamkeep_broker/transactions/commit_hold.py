@@ -1,4 +1,4 @@
-"""Delays a broker's commit decisions while restore points are being taken."""
+"""Pauses a broker's transaction commits while a consistent snapshot of offsets (a restore point) is taken."""
 
 from __future__ import annotations
 
@@ -10,19 +10,21 @@ from typing import Generic, TypeVar
 from streamkeep_common.seams import Clock
 
 MIN_INTERVAL_S = 0.5
-"""The shortest time between the beginnings of two holds."""
+"""The shortest time from the start of one pause of transaction commits to the start of the next."""
 MAX_UNRELEASED = 100
-"""The most hold ids that are remembered. A caller that fails never releases its id."""
+"""The most callers whose pause of commits is remembered. A limit is needed because a failed caller never
+releases its id.
+"""
 
 T = TypeVar("T")
 
 
 class CommitHold(Generic[T]):
-    """Delays transaction commits for a bounded time, so that a restore point can read consistent offsets.
+    """Pauses transaction commits for a bounded time, so that callers can read a consistent set of offsets.
 
-    Several callers can share one hold, and each gets its own id. When the time is up, commits go ahead
-    without waiting for the callers. An id stays valid until a commit is actually decided, so a slow caller
-    succeeds on a broker that has nothing to commit.
+    Such a pause is a *hold*. Several callers can share one, and each gets its own id. When the time is up,
+    commits resume without waiting for the callers. An id stays valid until a transaction actually commits, so
+    a slow caller still succeeds on a broker that has nothing to commit.
     """
 
     def __init__(self, clock: Clock, first_id: int) -> None:
@@ -35,14 +37,15 @@ class CommitHold(Generic[T]):
 
     @property
     def is_active(self) -> bool:
-        """Whether a commit decision must wait now."""
+        """Whether transaction commits are paused now."""
         return bool(self._holders) and self._clock.monotonic() < self._ends_s
 
     async def acquire(self, hold_s: float, get_scope: Callable[[], T]) -> tuple[int, T]:
-        """Begin a hold or join the current one. Returns an id for `release`, and the hold's scope.
+        """Pause transaction commits for up to `hold_s`, or join the pause that is already in effect.
 
-        The call waits if the previous hold began too recently, so that commits can run most of the time.
-        `get_scope` is called when the hold begins, and returns what the hold covers.
+        Returns an id for `release`, and the result of `get_scope`, which tells what is paused and is called
+        once the pause can begin. The call waits if the previous pause began too recently, so that commits can
+        run most of the time.
         """
         while not self.is_active and (wait_s := self._next_begins_s - self._clock.monotonic()) > 0:
             await self._clock.sleep(max(wait_s, 0.001))
@@ -60,18 +63,24 @@ class CommitHold(Generic[T]):
         return self._next_id, scope
 
     def release(self, hold_id: int) -> T | None:
-        """End one caller's part in a hold. Returns its scope, or None if a commit was decided meanwhile."""
+        """End one caller's pause of transaction commits. Commits resume once no caller needs the pause.
+
+        Returns the value that `acquire` got from `get_scope`, or None if a transaction has committed since or
+        the id is unknown.
+        """
         self._holders.discard(hold_id)
         if not self._holders:
             self._released.set()
         return self._valid.pop(hold_id, None)
 
     async def wait(self) -> None:
-        """Wait until the current hold is released or its time is up."""
+        """Wait until the current pause of transaction commits is released by all its callers or times out."""
         with suppress(TimeoutError):
             async with asyncio.timeout(max(self._ends_s - self._clock.monotonic(), 0.001)):
                 await self._released.wait()
 
     def commit_decided(self) -> None:
-        """Invalidate all holds that have not been released, because a transaction was committed."""
+        """Record that a transaction has committed, so that `release` returns None for every id issued so
+        far.
+        """
         self._valid.clear()

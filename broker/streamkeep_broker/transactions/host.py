@@ -61,7 +61,9 @@ class TransactionEnvironment:
     next_producer_id: Callable[[str], Awaitable[int]]
     """Returns an unused producer id for a transactional id."""
     send_markers: Callable[[TransactionRecord, dict[Participant, None]], Awaitable[None]]
-    """Sends a decided transaction's markers, removing each participant once its marker is stored."""
+    """Sends the markers of a committed or aborted transaction, and removes each partition or group from the
+    given dict once its marker is stored.
+    """
     on_failure: Callable[[Exception], None]
 
 
@@ -104,7 +106,8 @@ class TransactionShard:
         """Apply a state transition to a transactional id.
 
         Waits until the result is replicated, and returns the id's record and whether the transition changed
-        it. A transition that would decide a commit first waits while a restore point is being taken.
+        it. A transition that would commit a transaction first waits while commits are paused by
+        `TransactionHost.hold_commits`.
 
         Pass `epoch_limit` if the transition limits epochs differently from `machine.epoch_limit_of`.
         """
@@ -267,9 +270,10 @@ class TransactionHost(Host[TransactionShard]):
         self._hold = CommitHold[dict[int, TransactionShard]](environment.clock, first_id)
 
     async def hold_commits(self, hold_s: float) -> tuple[int, list[int]]:
-        """Delay new commits for up to `hold_s`, and wait until the markers of earlier commits are stored.
+        """Pause new commits for up to `hold_s`, and wait until the markers of earlier commits are stored.
 
-        Returns an id for `release_commits`, and the `__transaction_state` partitions that the hold covers.
+        Returns an id for `release_commits`, and the `__transaction_state` partitions whose commits are
+        paused.
         """
         hold_id, shards = await self._hold.acquire(hold_s, self.all_shards)
         tasks = [task for shard in shards.values() for task in shard.commits_in_progress()]
@@ -279,11 +283,14 @@ class TransactionHost(Host[TransactionShard]):
         return hold_id, list(shards)
 
     async def release_commits(self, hold_id: int) -> None:
-        """End a hold. Raises StreamkeepError if a transaction may have been committed since it began."""
+        """End the pause of transaction commits that `hold_commits` began.
+
+        Raises StreamkeepError if a transaction may have been committed since the pause began.
+        """
         shards = self._hold.release(hold_id)
         if shards is None:
             raise RestorePointUnavailableError(
-                "the hold on commits ended before the restore point was complete"
+                "transaction commits resumed before the restore point was complete"
             )
         if not shards.items() <= self.all_shards().items():
             raise NotLeaderError(f"a partition of {TRANSACTIONS_TOPIC} has changed its leader")

@@ -1,4 +1,4 @@
-"""The calls that partition leaders and group hosts make to a transaction's host."""
+"""The calls that partition leaders and group coordinators make to a transaction's coordinator (its host)."""
 
 from __future__ import annotations
 
@@ -62,7 +62,8 @@ class HostCalls:
     async def register_kafka(self, writer: KafkaWriter, participants: Sequence[Participant]) -> int:
         """Make sure that these partitions or groups are in a Kafka producer's transaction.
 
-        Returns the epoch under which they must store the transaction's records or offsets.
+        Returns the producer epoch under which to store the transaction's records or offsets. It can be higher
+        than the epoch that the client sends, because it rises with every transaction.
         """
         if self._peers.image.feature_level < KAFKA_TRANSACTIONS_FEATURE_LEVEL:
             # The error is retriable, because this broker may not have learned of a recent upgrade yet.

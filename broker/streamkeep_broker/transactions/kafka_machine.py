@@ -1,11 +1,11 @@
 """The state transitions of a transactional id for the requests of Kafka's producers. Pure.
 
-A producer that uses Kafka's transaction protocol v1 keeps one epoch for many transactions, but the stored
-epoch, which is in the ticket, advances with each of them. The record therefore also has the *client epoch*:
-the ticket's epoch when the producer was last given one. In protocol v2 (KIP-890), the producer gets a new
-epoch after every transaction, so the two are equal.
+Streamkeep stores every transaction under a new producer epoch, the *stored epoch*, which is in
+`record.ticket`. A producer that uses Kafka's transaction protocol v1 instead sends one epoch for many
+transactions. The record therefore also has this *client epoch*, which is the last epoch that the producer was
+given. In protocol v2 (KIP-890), the producer gets a new epoch after every transaction, so the two are equal.
 
-A request is *current* if it has the ticket's producer id and the client epoch. It is *previous* if it has the
+A request is *current* if it has the record's producer id and client epoch. It is *previous* if it has the
 pair that was current before, which happens after a lost response or a timeout. Any other request is fenced.
 """
 
@@ -46,7 +46,7 @@ def initialize(
     record: TransactionRecord | None,
     context: Context,
 ) -> TransactionRecord:
-    """Handle InitProducerId: abort the open transaction, if there is one, and issue a new client epoch.
+    """Handle InitProducerId: abort the open transaction, if there is one, and give the producer a new epoch.
 
     `sender` is None for a new producer, which fences all earlier ones. A producer that is recovering from an
     error sends its id and epoch instead (KIP-360), so that it cannot fence its own successor.
@@ -82,7 +82,10 @@ def add(
 
 
 def end(request: End, record: TransactionRecord | None, context: Context) -> TransactionRecord:
-    """Handle EndTxn. A retry succeeds without a change if the last transaction ended as it asks."""
+    """Handle EndTxn: commit or abort the open transaction.
+
+    A retried request succeeds without a change if the last transaction ended with the requested outcome.
+    """
     record = machine.existing(request.transactional_id, record)
     if request.sender != machine.client_identity(record):
         _check_previous(request.transactional_id, request.sender, record)
@@ -94,9 +97,10 @@ def end(request: End, record: TransactionRecord | None, context: Context) -> Tra
 
 
 def continuing_client_epoch(record: TransactionRecord) -> int | None:
-    """Return the client epoch if a Kafka producer keeps it after the transaction that ended last.
+    """Return the epoch that a Kafka producer sends, if it keeps that epoch after its last transaction ended.
 
-    The producer's sequence numbers then continue in its next transaction. Otherwise, return None.
+    That is the case in transaction protocol v1, where sequence numbers continue in the next transaction.
+    Returns None if the producer gets a new epoch, or is not a Kafka client.
     """
     client, ended = machine.client_identity(record), record.ended
     if client is None or client.producer_id != ended.producer_id or client.epoch > ended.producer_epoch:

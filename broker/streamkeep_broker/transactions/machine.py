@@ -51,7 +51,9 @@ from streamkeep_proto.v1.transactions_pb2 import (
 )
 
 STORED_EPOCH_LIMIT = MAX_PRODUCER_EPOCH
-"""A ticket's epoch stays below this, which leaves room for the epoch of its markers."""
+"""A transaction's producer epoch stays below this, because its markers are written with that epoch plus
+one.
+"""
 KAFKA_EPOCH_LIMIT = 2**15 - 1
 """An epoch that is issued to a Kafka client stays below this, because Kafka's epochs have 16 bits."""
 
@@ -89,21 +91,25 @@ def needs_producer_id(record: TransactionRecord | None, epoch_limit: int) -> boo
 
 
 def epoch_limit_of(record: TransactionRecord | None) -> int:
-    """Return the limit on the epochs that the transactional id's present owner can be issued."""
+    """Return the limit on producer epochs for this transactional id, which is lower for a Kafka client."""
     return KAFKA_EPOCH_LIMIT if record is not None and record.HasField("kafka") else STORED_EPOCH_LIMIT
 
 
 def client_identity(record: TransactionRecord) -> ProducerEpoch | None:
-    """Return the producer id and epoch in the owner's requests, or None if it is not a Kafka client."""
+    """Return the producer id and epoch that the transactional id's Kafka producer must send in its requests.
+
+    Returns None if the producer is not a Kafka client.
+    """
     if not record.HasField("kafka"):
         return None
     return ProducerEpoch(record.ticket.producer_id, record.kafka.client_epoch)
 
 
 def issue_client_epoch(record: TransactionRecord, *, previous: ProducerEpoch | None) -> TransactionRecord:
-    """Return a copy of the record in which a Kafka client's requests must have the ticket's epoch.
+    """Return a copy of the record that requires the Kafka producer to send the latest producer epoch.
 
-    A request with the `previous` producer id and epoch can still learn the new ones, but cannot write.
+    `previous` is the producer id and epoch that it sent before. A retried request with that pair can still
+    learn the new one, but cannot write.
     """
     issued = copy(record)
     issued.kafka.CopyFrom(KafkaProducer(client_epoch=record.ticket.producer_epoch))
@@ -208,7 +214,8 @@ def abort(
 ) -> TransactionRecord:
     """Abort the open transaction on behalf of someone other than its producer, if the request matches it.
 
-    A Kafka client's epoch is replaced, so that the client cannot go on to commit the rest of its transaction.
+    A Kafka producer's epoch is also bumped. Otherwise its later writes would start a new transaction, and it
+    could commit those without the aborted ones.
     """
     record = existing(request.transactional_id, record)
     matches = (

@@ -25,7 +25,9 @@ _logger = logging.getLogger(__name__)
 
 
 class MarkerSender:
-    """Writes transaction markers in rounds, with one call to each partition leader per round."""
+    """Sends transaction markers to partition leaders, with one call per leader, and retries those that
+    fail.
+    """
 
     def __init__(self, peers: Peers, *, clock: Clock, rng: Random) -> None:
         self._peers = peers

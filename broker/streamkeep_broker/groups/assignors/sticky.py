@@ -47,8 +47,10 @@ class _Counted:
         }
 
     def keep(self, number: int, kind: UnitKind, owners: Mapping[tuple[bytes, int], str]) -> list[Unit]:
-        """Leave a topic's partitions with their previous owners, and return those that have no eligible
-        owner.
+        """Leave a topic's partitions with their previous owners, if those still subscribe to the topic.
+
+        Returns the remaining partitions, which need a new owner. `number` is the topic's index in
+        `Work.kinds`.
         """
         readers, free = frozenset(kind.readers), []
         for unit in kind.units:

@@ -67,7 +67,7 @@ class Heartbeat:
     client_id: str = ""
     peer: str = ""
     principal: str = ""
-    """The client's principal if ACLs are enforced. `host` is then its IP address."""
+    """The client's principal if ACLs are enforced, and otherwise empty."""
     host: str = ""
 
 
@@ -158,7 +158,10 @@ class HeartbeatMembers:
         return session
 
     def _check_instance_is_free(self, group: Group, request: Heartbeat) -> None:
-        """Raise unless the previous member with the request's instance id has left or disconnected."""
+        """Raise unless a static member may join with its instance id: no other connected member may have it.
+
+        After this broker has taken over the group, a member that has not reconnected yet counts as connected.
+        """
         holder = group.instances.get(request.instance_id, request.member_id)
         if holder == request.member_id:
             return
@@ -212,7 +215,11 @@ class HeartbeatMembers:
     def _check_progress(
         self, group: Group, member: Member, state: Reconciliation, request: Heartbeat
     ) -> None:
-        """Raise if the client has missed its rebalance timeout, or must repeat its heartbeat in full."""
+        """Remove the member and raise if it has not released revoked partitions within its rebalance timeout.
+
+        Also raise if the broker needs the client's list of owned partitions and this heartbeat omits it.
+        Clients send all fields again after an error.
+        """
         if state.is_overdue(member, self._now_s()):
             self._consumers.remove(group, member, MISSED_REBALANCE)
             _logger.info("removed member %s from group %s: missed_rebalance", member.member_id, group.name)
@@ -250,7 +257,10 @@ def check_sender(group: Group, sender: Identity) -> Member:
 
 
 def _find(group: Group, member_id: str, instance_id: str) -> Member:
-    """Return the member with these ids. The instance id is empty if the request does not have one."""
+    """Return the member with this id. `instance_id` is empty if the request does not have one.
+
+    Raises FencedInstanceError if another member has the instance id, or UnknownMemberError.
+    """
     if group.instances.get(instance_id, member_id) != member_id:
         raise FencedInstanceError(f"another process has joined {group.name} as {instance_id}")
     member = group.members.get(member_id)

@@ -15,7 +15,9 @@ from streamkeep_broker.groups.group import Member, Partition
 
 REPORT_REQUEST_INTERVAL_S = 3.0
 UNSUBSCRIBED_WAIT_S = 10.0
-"""How long a client is given to finish taking the partitions of a topic that it has unsubscribed from."""
+"""How long to wait for a client to acknowledge assigned partitions of a topic that it has unsubscribed from.
+The client may never acknowledge them, so they are ignored after this time.
+"""
 
 
 class Reconciliation:
@@ -35,7 +37,7 @@ class Reconciliation:
         """The partitions that the client last said it owns, or None if they are unknown."""
         self._is_acknowledged = True
         self._report_due_s: float | None = None
-        """When to ask for a report, if the client may already have sent its last one."""
+        """When to ask the client to list its partitions, or None if it will list them without being asked."""
         self._blocking_since_s: float | None = None
 
     @property
@@ -44,9 +46,10 @@ class Reconciliation:
         return self._is_acknowledged
 
     def resume(self, member: Member, epoch: int, now_s: float) -> None:
-        """Continue with a client that got its last assignment, in `epoch`, from an earlier host of the group.
+        """Initialize the state for a client whose last assignment came from the group's previous coordinator.
 
-        That assignment is not stored, so the client is sent every partition that it may have contained.
+        `epoch` is the member epoch of that assignment. The assignment itself was not stored, so it is assumed
+        to include every partition that it could have included.
         """
         if epoch == member.epoch:
             self.partitions = frozenset(member.readable)
@@ -56,13 +59,14 @@ class Reconciliation:
         self.forget_report(now_s)
 
     def forget_report(self, now_s: float) -> None:
-        """Require a new report before the client counts as having applied its assignment."""
+        """Treat the client's assignment as unacknowledged until a heartbeat lists its partitions again."""
         self._reported, self._is_acknowledged, self._report_due_s = None, False, now_s
 
     def report(self, epoch: int, owned: frozenset[Partition] | None, now_s: float) -> None:
-        """Take in a heartbeat's member epoch and owned partitions, which are None if they have not changed.
+        """Record the member epoch and the owned partitions that a client's heartbeat reports.
 
-        A report from an earlier epoch is ignored, because the client had not seen the latest assignment.
+        `owned` is None if the partitions have not changed. Partitions reported with an earlier epoch are
+        ignored, because the client had not seen the latest assignment.
         """
         self.client_epoch = max(self.client_epoch, epoch)
         if owned is not None and epoch == self.epoch and not self._is_acknowledged:
@@ -73,11 +77,11 @@ class Reconciliation:
     def check_acknowledged(
         self, subscribed: Container[bytes], existing: Container[bytes], now_s: float
     ) -> None:
-        """Mark the latest assignment as applied if the client's last report matches it.
+        """Mark the latest assignment as applied if the client last reported owning exactly its partitions.
 
-        `subscribed` and `existing` contain topic ids. A client cannot look up the name of a deleted topic, so
-        its partitions are ignored. The same can be true of a topic that the client has unsubscribed from, so
-        its partitions are awaited only for a while.
+        `subscribed` and `existing` contain topic ids. Partitions of deleted topics are ignored, because the
+        client cannot look up their topic names. The same can happen after the client unsubscribes from a
+        topic, so that topic's partitions are ignored after `UNSUBSCRIBED_WAIT_S`.
         """
         if self._reported is None:
             return
@@ -92,15 +96,19 @@ class Reconciliation:
         self._blocking_since_s = None
 
     def released(self, member: Member) -> list[Partition]:
-        """Return the revoked partitions that the client neither owns nor will take."""
+        """Return the revoked partitions that the client has given up, and that other members may now be
+        given.
+
+        The list is empty until the client has acknowledged the latest assignment that it was sent.
+        """
         if not self._is_acknowledged:
             return []
         return [each for each in member.releasing if each not in self.partitions]
 
     def advance(self, member: Member) -> bool:
-        """Move on to the member's current assignment, unless the client has yet to apply the previous one.
+        """Make the member's current assignment the next to send, if the client has applied the previous one.
 
-        Returns whether the assignment or its epoch has changed.
+        Returns whether the assignment to send, or its epoch, has changed.
         """
         partitions = frozenset(member.readable)
         if not self._is_acknowledged or (member.epoch, partitions) == (self.epoch, self.partitions):

@@ -74,9 +74,10 @@ def _first_records(queue: HostedQueue) -> Iterator[UnfinishedRecord]:
 
 
 def _describe_record(queue: HostedQueue, partition: int, offset: int) -> UnfinishedRecord:
-    """Describe an unfinished record.
+    """Describe an unfinished record of a work queue.
 
-    Its timestamp is missing if the record is not cached. The record is then fetched for the next description.
+    If the record's batch is not cached, the result has no timestamp. The batch is then fetched in the
+    background, so that a later description has one.
     """
     record = UnfinishedRecord(partition=partition, offset=offset)
     frame = queue.reader.old_frame(partition, offset)

@@ -49,9 +49,9 @@ class Limits(NamedTuple):
 
     ranges: int = 100_000
     records: int = 300_000
-    """The most unfinished records.
+    """The limit on a queue's unfinished records.
 
-    Each may need its own entry in a snapshot, which must fit into one batch.
+    Each may need its own entry in a snapshot of the queue's state, and a snapshot must fit into one batch.
     """
     blocked: int = 1_000_000
     turn_records: int = 5_000
@@ -74,16 +74,17 @@ class Records(Protocol):
         ...
 
     def old_frame(self, partition: int, offset: int) -> Frame | None:
-        """Return the batch with an offset that the queue has already read.
+        """Return the batch that contains `offset`, which is below the queue's read position.
 
-        If it is not cached, start fetching it.
+        If the batch is not cached, start fetching it and return None.
         """
         ...
 
 
 class Grant(NamedTuple):
-    """Identifies the records of one batch that are leased together to one member, with the same delivery
-    counts.
+    """Identifies a set of records from one batch that are leased to one member for processing.
+
+    The records all have the same number of failed attempts (`failures`) and lost leases (`losses`).
     """
 
     member_id: str
@@ -101,7 +102,7 @@ class Turn:
 
     def __init__(self, rooms: dict[str, int], limits: Limits, now_ms: int) -> None:
         self.rooms = rooms
-        """The members that can take more records, in the order in which they are served."""
+        """How many more records each member can take, by member id, in the order in which they are served."""
         self.now_ms = now_ms
         self.grants: dict[Grant, list[int]] = {}
         self.records_left = limits.turn_records
@@ -144,8 +145,8 @@ class Dispatcher:
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
         self._due: dict[tuple[int, bool], list[int]] = {}
-        """Heaps of the start offsets of ranges that are due, by partition and by whether the records may
-        crash workers.
+        """The start offsets of the ranges of records that are ready for delivery, as heaps. The key is the
+        partition, and whether the records are suspected of crashing workers.
         """
         self._rebuilding: dict[int, int] = {}
         """The next offset to read in each partition that is being reread to find the records blocked by their
@@ -247,9 +248,11 @@ class Dispatcher:
         self.state.put(each._replace(state=WAITING, time_ms=due_ms))
 
     def _runs_in_state(self, state: int, partition: int, start: int, end: int) -> list[list[Range]]:
-        """Return the runs of neighbouring ranges between two offsets that are in `state`, last first.
+        """Return the groups of neighbouring record ranges between two offsets that are in `state`.
 
-        Finishing a run can unblock records inside a later run's extent, so the later one must go first.
+        The groups are in descending offset order, in which the caller must finish them. Finishing an earlier
+        group first could unblock a record between the ranges of a later group, and that record would then be
+        finished along with them.
         """
         return [run for run in reversed(self.state.runs(partition, start, end)) if run[0].state == state]
 
@@ -258,9 +261,9 @@ class Dispatcher:
         self._pass_keys_on(run)
 
     def _pass_keys_on(self, run: Sequence[Range]) -> None:
-        """Remove a run of neighbouring ranges whose records have finished.
+        """Mark neighbouring ranges of a work queue's records as finished.
 
-        In a queue ordered by key, unblock the next record with each of their keys.
+        In a queue ordered by key, the next record with each of their keys becomes available for delivery.
         """
         partition = run[0].partition
         self.state.remove(run)
@@ -313,8 +316,9 @@ class Dispatcher:
         self._cut(partition, cursor.offset, cursor)
 
     def reset(self, partition: int, cursor: Cursor = NO_CURSOR) -> None:
-        """Forget a partition's unfinished records, and continue reading at `cursor`, or at the log start if
-        there is none.
+        """Forget a partition's unfinished records, and continue reading at `cursor`.
+
+        If `cursor` is NO_CURSOR, reading continues at the log start offset.
         """
         self._cut(partition, 0, cursor)
 
@@ -352,7 +356,10 @@ class Dispatcher:
         return turn
 
     def _collect_due(self, turn: Turn) -> None:
-        """Find the waiting records that have become due, as far as the turn's work limit allows."""
+        """Find the waiting records whose delivery time has come, and mark them as ready to be leased.
+
+        This stops early when the current leasing pass (`turn`) reaches its work limit.
+        """
         timers = self.state.timers
         while timers and timers[0][0] <= turn.now_ms and turn.records_left > 0:
             turn.records_left -= 1

@@ -179,7 +179,10 @@ class HostedQueue:
         return presence is not None and presence.stream is link.stream
 
     def staged(self, member_id: str, *, except_producer: int = 0) -> list[OffsetRange]:
-        """Return the member's records that open transactions are going to acknowledge."""
+        """Return the member's leased records that will be acknowledged when an open transaction commits.
+
+        The transaction of the producer with the id `except_producer` is ignored.
+        """
         return [
             each
             for producer_id, record in self.group.producers.items()
@@ -263,7 +266,10 @@ class HostedQueue:
         return response
 
     def _forget_departed(self) -> None:
-        """Free the records of removed members, once their transactions have ended."""
+        """Make the records that are leased to removed members available for delivery again.
+
+        A member is skipped while an open transaction may still acknowledge some of its records.
+        """
         members = self.group.members
         self.links = {member_id: link for member_id, link in self.links.items() if member_id in members}
         self.dispatcher.remove(

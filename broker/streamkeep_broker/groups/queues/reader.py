@@ -45,7 +45,9 @@ from streamkeep_proto.v1.broker_pb2 import (
 )
 
 READ_AHEAD_BYTES = 2 * MIB
-"""Shared by the partitions of one queue, each of which gets at least MIN_READ_AHEAD_BYTES."""
+"""How many bytes a queue prefetches. Its partitions share this, but each gets at least
+MIN_READ_AHEAD_BYTES.
+"""
 MIN_READ_AHEAD_BYTES = 32 * KIB
 REFETCH_BYTES = 512 * KIB
 RETRY_S = 0.05
@@ -91,7 +93,9 @@ class Source:
         self.subscription: _Subscription | None = None
         self.refetch: _Subscription | None = None
         self.is_verified = False
-        """Whether the current leader has accepted the position, which rules out a truncated log."""
+        """Whether the current leader has accepted the queue's fetch offset, which shows that the log was not
+        truncated below it.
+        """
         self.is_locating = False
 
 

@@ -30,7 +30,7 @@ found.
 
 NO_KEY = 0
 SUSPECT_LOSSES = 2
-"""A record whose worker has died this many times while holding it is suspected of crashing workers."""
+"""A record is suspected of crashing workers once this many of them have died while processing it."""
 ROWS_PER_STEP = 1_000
 """How many stored ranges are replayed before other tasks get to run."""
 
@@ -48,7 +48,7 @@ class Range(NamedTuple):
     failures: int = 0
     losses: int = 0
     time_ms: int = 0
-    """When the range was leased, or when it is due."""
+    """For leased records, when they were leased. For waiting records, when they may next be delivered."""
     key: int = NO_KEY
 
 
@@ -108,8 +108,10 @@ class QueueState:
         self.heads: dict[tuple[int, int], int] = {}
         """The offset of the oldest unfinished record, by partition and key."""
         self.timers: list[tuple[int, int, int]] = []
-        """A heap with the due time, partition and start of each range that has begun to wait. The dispatcher
-        empties it. An entry may be outdated."""
+        """A heap of (delivery time, partition, start offset) for the ranges of records that wait for
+        delivery. The dispatcher pops the entries that are due. An entry is outdated if its range has since
+        changed.
+        """
         self._ranges: dict[int, tuple[list[int], list[Range]]] = {}
         """Each partition's ranges in offset order, with their starts as a separate list for bisection."""
         self._replayed_rows = 0
@@ -149,9 +151,10 @@ class QueueState:
         return found
 
     def runs(self, partition: int, start: int, end: int) -> list[list[Range]]:
-        """Return the ranges between two offsets, grouped into runs of neighbours with the same state.
+        """Return the ranges of unfinished records between two offsets, grouping neighbours with the same
+        state.
 
-        A run ends at every multiple of 2**31 offsets, so that its extent fits into one stored row.
+        A group never crosses a multiple of 2**31 offsets, so that its length fits into one stored entry.
         """
         found = self.between(partition, start, end)
         return [list(run) for _, run in groupby(found, key=lambda each: (each.state, each.start >> 31))]
@@ -164,7 +167,7 @@ class QueueState:
         self._overwrite(row)
 
     def remove(self, run: Sequence[Range]) -> None:
-        """Mark the records of a run of neighbouring ranges as finished. See `runs`."""
+        """Mark all records from the start of the first range in `run` to the end of the last as finished."""
         self.put(Range(run[0].partition, run[0].start, run[-1].end, FINISHED))
 
     def set_cursor(self, partition: int, cursor: Cursor) -> None:

@@ -39,9 +39,11 @@ from streamkeep_proto.v1 import errors_pb2
 
 MAX_RESPONSE_BYTES: Final = 4 * MIB
 FRAMES_AT_ONCE: Final = 200
-"""Reads from the page cache and the batch cache never wait, so a request yields after this many frames."""
+"""A Fetch request lets other tasks run after this many batches, because cached reads never yield on their
+own.
+"""
 READER_LIFETIME_REQUESTS: Final = 128
-"""A connection forgets a partition that this many of its requests in a row have not named."""
+"""A connection drops its read position in a partition after this many consecutive Fetch requests omit it."""
 
 _STORAGE_ERROR_SINCE: Final = 6
 _OVERRIDES: Final[Overrides] = {errors_pb2.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR}
@@ -66,7 +68,7 @@ class _Reader:
         self.cursor = ReadCursor()
         self.error: StreamkeepError | None = None
         self.request_number = 0
-        """The last request that named the partition."""
+        """The number of the connection's last Fetch request that included the partition."""
         self.last_served = (0, 0)
         """The number of the last request that returned records of the partition, and how many bytes it
         returned.
@@ -132,7 +134,9 @@ class _Item:
     room_bytes: int
     batches: list[bytes] = field(default_factory=list)
     gap: FrameHeader | None = None
-    """The header of the last stored batch that was read, if the response has no record at its last offset."""
+    """The header of the last stored batch that was read, if the response has no record at its last offset,
+    for example after compaction. A placeholder batch is then added to move the consumer past that offset.
+    """
 
 
 class Fetch:

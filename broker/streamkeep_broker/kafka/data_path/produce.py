@@ -145,7 +145,9 @@ class Produce:
         self._received_at_s = 0.0
         self._responses: list[TopicProduceResponse] = []
         self._writer: KafkaWriter | None = None
-        """The producer of the request's transactional batches, once their partitions have been verified."""
+        """The producer of the request's transactional batches, or None until the first of them is
+        verified.
+        """
         self._verification_error: StreamkeepError | None = None
         self._batch_count = 0
         self._unfinished = 1  # the pending batches, and `start` itself
@@ -257,9 +259,9 @@ class Produce:
         return partition
 
     async def _verify(self, topic: str, index: int, header: BatchHeader) -> None:
-        """Raise StreamkeepError unless the transaction's host allows a transactional batch.
+        """Raise StreamkeepError unless the transaction coordinator confirms that this batch may be appended.
 
-        The request's first such batch makes one call to the host for all of the request's partitions.
+        The coordinator is asked at most once per request, about all of the request's partitions together.
         """
         transactional_id = self._request.transactional_id
         if not transactional_id:
@@ -302,10 +304,12 @@ class Produce:
 
 
 def _as_transactional(produced: ProducedBatch, client_epoch: int, partition: Partition) -> ProducedBatch:
-    """Attach the epoch that the producer sent to a converted batch, which has the stored epoch.
+    """Return a converted transactional batch with `client_epoch`, the epoch that the producer sent, attached.
 
-    Raises OutOfOrderSequenceError if the batch has overtaken the first one of its client epoch. That is
-    certain only in the epoch's first transaction: later, the partition may have forgotten the producer.
+    The batch's own epoch is the one assigned by the transaction coordinator, which can be higher. Raises
+    OutOfOrderSequenceError if the partition does not know the producer and the batch does not start at
+    sequence 0. Only the first transaction of a client epoch is checked, because in later ones the producer's
+    state may simply have expired.
     """
     batch = produced.batch
     is_first_transaction = batch.producer_epoch == client_epoch

@@ -1,8 +1,9 @@
-"""Finds the epoch under which a Kafka producer's transactional batches are stored.
+"""Verifies a Kafka producer's transactional batches, and finds the producer epoch to store them under.
 
-A partition's leader asks the transaction's host before it appends a transaction's first batch. The host
-fences an outdated producer, makes sure that the partition will get a marker, and answers with the stored
-epoch. The connection's later requests wait meanwhile, so batches stay in order.
+Before a partition's leader appends a transaction's first batch, it asks the transaction coordinator. The
+coordinator fences an outdated producer, and makes sure that the partition will get a transaction marker. It
+answers with the *stored epoch*, which rises with every transaction even if the client keeps its own epoch.
+The connection's later requests wait meanwhile, so batches stay in order.
 """
 
 from __future__ import annotations
@@ -15,18 +16,23 @@ from streamkeep_common.errors import NotLeaderError
 
 
 class VerifiedPartitions:
-    """Remembers which partitions the host has confirmed for the latest transaction on one connection."""
+    """Remembers the partitions that the transaction coordinator verified for a connection's latest
+    transaction.
+    """
 
     def __init__(self) -> None:
         self._writer: KafkaWriter | None = None
         self._stored_epoch = -1
         self._leader_epochs: dict[tuple[bytes, int], int] = {}
-        """The leader epoch of each partition at the time when the host was asked about it."""
+        """The leader epoch that each partition had when the transaction coordinator was asked to verify
+        it.
+        """
 
     async def verify(self, hosts: HostCalls, writer: KafkaWriter, partitions: Sequence[Partition]) -> None:
-        """Ask the host about these partitions, unless the producer's transaction is open in all of them.
+        """Have the transaction coordinator verify that the producer may write to these partitions.
 
-        Raises StreamkeepError if the host refuses or cannot be reached.
+        The call is skipped if they were all verified before and the transaction is still open in them. Raises
+        StreamkeepError if the coordinator refuses or cannot be reached.
         """
         if all(self._is_open(writer, each) for each in partitions):
             return
@@ -37,10 +43,10 @@ class VerifiedPartitions:
         self._leader_epochs.update(leader_epochs)
 
     def stored_epoch(self, partition: Partition) -> int:
-        """Return the epoch under which to store a batch in a partition that was just verified.
+        """Return the producer epoch that the transaction coordinator assigned when `verify` was last called.
 
-        Raises NotLeaderError if the partition has had an election since, during which the transaction may
-        have ended.
+        The partition's batch is stored under that epoch. Raises NotLeaderError if the partition's leader
+        epoch has changed since, because the transaction may have ended meanwhile.
         """
         if self._leader_epochs.get(partition.log.key) != partition.leader_epoch:
             raise NotLeaderError(f"the leader of {partition.name} changed while the batch was waiting")

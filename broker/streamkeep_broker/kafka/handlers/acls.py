@@ -105,9 +105,10 @@ class AclHandlers(Handlers):
         return selected
 
     async def _list(self, call: Call) -> dict[Acl, wire.AclCreation] | Failure:
-        """Return all ACLs, each with its form in Kafka's protocol.
+        """Fetch all ACLs from the active coordinator, and return each with its form in Kafka's protocol.
 
-        The broker's own metadata could lack an ACL that the client has just created through another broker.
+        The broker's own metadata is not used, because it could lack an ACL that the client has just created
+        through another broker.
         """
         found: dict[Acl, wire.AclCreation] = {}
         request = ListAclsRequest()

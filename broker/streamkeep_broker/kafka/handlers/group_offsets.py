@@ -89,7 +89,11 @@ class GroupOffsetHandlers(Handlers):
         store: _Store,
         refusal: ErrorCode = ErrorCode.NONE,
     ) -> list[wire.TopicResult]:
-        """Pass the offsets that the client may commit to `store`, and return each partition's result."""
+        """Pass the offsets that the client is authorized to commit to `store`, and return each partition's
+        result.
+
+        If `refusal` is an error code, nothing is stored and every partition fails with that code.
+        """
         image, refusal = self.broker.image(), refusal or check_group(call, READ, request.group_id)
         topics: Sequence[wire.OffsetCommitRequestTopic | wire.TxnOffsetCommitRequestTopic] = request.topics
         targets = [
@@ -175,7 +179,11 @@ class GroupOffsetHandlers(Handlers):
         transaction: pending_offsets.KafkaTransaction,
         offsets: Sequence[TopicOffsets],
     ) -> list[CommitFailure]:
-        """Validate and write pending offsets. A sender that names no member is not checked, as in Kafka."""
+        """Validate the offsets of a TxnOffsetCommit request, and write them as pending in the transaction.
+
+        Returns the partitions that failed. As in Kafka, group membership is checked only if the request
+        identifies a member.
+        """
         group, now_ms = shard.store.existing_or_empty(name), self.broker.logs.retention_clock.stamp_ms()
         shard.queues.check_staging(StageOffsetsRequest(group=name, topics=offsets))
         member = None
@@ -341,7 +349,10 @@ def _commit_error(error: StreamkeepError, version: int) -> ErrorCode:
 
 
 def _member_error(error: StreamkeepError) -> ErrorCode:
-    """Return the code for a failed offset request. The classic protocol's subclasses keep their own codes."""
+    """Return Kafka's error code for a failed offset request.
+
+    An outdated KIP-848 member gets STALE_MEMBER_EPOCH. Other errors are mapped as for any group request.
+    """
     if type(error) in (FencedMemberEpochError, PartitionNotOwnedError):
         return ErrorCode.STALE_MEMBER_EPOCH
     return group_error(error)

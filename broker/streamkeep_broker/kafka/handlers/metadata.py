@@ -97,7 +97,10 @@ def _name_or_id(topic: MetadataRequestTopic) -> str | bytes:
 def _find_topic(
     image: ClusterImage, wanted: str | bytes, not_created: Mapping[str, ErrorCode], call: Call
 ) -> TopicImage | MetadataResponseTopic:
-    """Return the topic with this name or id, or else the response that says why it cannot be described."""
+    """Return the topic with this name or id, or else a Metadata entry with the error code for it.
+
+    `not_created` has the error codes of the topics that could not be created automatically.
+    """
     if isinstance(wanted, bytes):
         topic = image.topics.get(wanted)
         error = ErrorCode.UNKNOWN_TOPIC_ID if topic is None else call.check(DESCRIBE, TOPIC, topic.name)

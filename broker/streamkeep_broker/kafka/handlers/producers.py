@@ -1,4 +1,4 @@
-"""InitProducerId and DescribeProducers."""
+"""Handles InitProducerId and DescribeProducers requests."""
 
 from __future__ import annotations
 

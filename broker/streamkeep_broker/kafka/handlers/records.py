@@ -1,4 +1,4 @@
-"""Produce and Fetch. The work is done in `data_path`."""
+"""Handles Produce and Fetch requests by passing them to the `data_path` package."""
 
 from __future__ import annotations
 

@@ -183,7 +183,7 @@ def _sized(
             return read_content(reader, size)
         if size == -1 and is_nullable:
             return None
-        raise MalformedError(f"the field {name} has the length {size}")
+        raise MalformedError(f"the field {name} has the invalid length {size}")
 
     def write(out: bytearray, value: Any) -> None:
         if value is None:

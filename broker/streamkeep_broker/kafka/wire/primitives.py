@@ -59,7 +59,7 @@ class Reader:
         """Check an array's length against the limits, and return a range of that length."""
         if count > min(MAX_ARRAY_ITEMS, len(self._data) - self.position):
             raise MalformedError(
-                f"an array has {count} items: more than the message holds, or than {MAX_ARRAY_ITEMS}"
+                f"an array has {count} items, exceeding the message size or the limit of {MAX_ARRAY_ITEMS}"
             )
         self._items_left -= count
         if self._items_left < 0:

@@ -22,7 +22,9 @@ def is_read_committed(isolation_level: int) -> bool:
 
 
 def hide_storage_errors(partitions: Iterable[PartitionProduceResponse | PartitionData]) -> None:
-    """Replace KAFKA_STORAGE_ERROR, which old clients do not know, with an error that they retry."""
+    """Replace KAFKA_STORAGE_ERROR, which old clients do not know, with the retriable
+    NOT_LEADER_OR_FOLLOWER.
+    """
     for each in partitions:
         if each.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
             each.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER

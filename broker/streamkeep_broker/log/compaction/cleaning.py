@@ -48,7 +48,9 @@ class CleaningTask:
     live_producers: Sequence[int]
     aborted: AbortedRanges = ()
     stamp_ms: int = 0
-    """The time from which newly seen tombstones age, if it is later than `now_ms`."""
+    """The time from which `delete_retention_ms` counts for tombstones that this pass is the first to see.
+    `now_ms` is used instead if it is later.
+    """
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -62,9 +64,9 @@ class CleanedSegment:
     end_offset: int
     size: int
     mapped_end: int
-    """The offset up to which this pass collected keys.
+    """The offset up to which this pass mapped keys to their latest offsets.
 
-    Only records below it have superseded older records.
+    Only records below it can have caused older records with the same key to be removed.
     """
     dropped_end: int
     """Tombstones below this offset may have been dropped, by this pass or an earlier one."""

@@ -45,17 +45,20 @@ class Rules(NamedTuple):
     now_ms: int
     delete_retention_ms: int
     cleaned_end: int
-    """The end of this replica's previous compaction.
-
-    Later tombstones count as new, even if a leader compacted them.
+    """The offset up to which this replica compacted the log before. Tombstones from there on start their
+    `delete_retention_ms` in this pass, even if the leader has already compacted them.
     """
     drop_below: int
     """Tombstones from this offset on are kept, because a follower has not replicated them yet."""
     last_batches: Mapping[int, int]
-    """For each producer that may still send, the offset from which its batches keep their sequences."""
+    """The base offset of each active producer's last batch, by producer id. From that offset on, compaction
+    keeps the producer's id and sequence numbers, so that duplicates can still be detected.
+    """
     aborted: AbortedBatches
     stamp_ms: int = 0
-    """The time from which newly seen tombstones age, if it is later than `now_ms`."""
+    """The time from which `delete_retention_ms` counts for tombstones that this pass is the first to see.
+    `now_ms` is used instead if it is later.
+    """
 
 
 class Survivors(NamedTuple):

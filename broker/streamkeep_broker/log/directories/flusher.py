@@ -35,9 +35,8 @@ RETRY_S = 0.1
 """The delay before retrying a flush that ran out of file descriptors."""
 
 REMEMBERED_S = 10.0
-"""The longest time for which a slow flush affects `Flusher.delay_s`.
-
-Otherwise it does for three times its duration.
+"""A slow flush raises the estimate `Flusher.delay_s` for three times its duration, but at most for this
+long.
 """
 
 MAX_SINGLE_SYNCS = 4

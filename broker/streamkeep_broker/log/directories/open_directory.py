@@ -66,7 +66,9 @@ class OpenDirectory:
         self._checkpoints_on_disk: dict[str, Checkpoint] | None = None
         self._renamed_before = 0
         self.checkpointed: dict[str, Checkpoint] = {}
-        """The logs that the checkpoint file on disk may mention."""
+        """The checkpoint of each log that may have an entry in the checkpoint file on disk, by directory
+        name.
+        """
         self._leaving: dict[str, bool] = {}
         """The logs that are being removed, by name, and whether their directories have been renamed."""
         self._removal_is_awaited = False

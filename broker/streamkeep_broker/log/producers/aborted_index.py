@@ -40,7 +40,7 @@ class AbortedIndex:
     def __init__(self, entries: Iterable[AbortedTransaction] = ()) -> None:
         self._values = array("q", (value for entry in entries for value in entry))
         self.forgotten_end = 0
-        """The offset after the marker of the last entry that was removed."""
+        """The offset after the abort marker of the last transaction that was dropped from this index."""
 
     def __len__(self) -> int:
         return len(self._values) // _WIDTH

@@ -5,8 +5,9 @@ Sequence numbers count records, start at 0 in each epoch, and wrap to 0 after 21
 accepted only in order, so a batch with an earlier sequence than the latest is always a duplicate.
 
 Every transaction has its own producer epoch (KIP-890). Its commit or abort marker carries a later epoch,
-which fences late batches and resets the sequence. The exception is a producer that uses Kafka's transaction
-protocol v1: it keeps one *client epoch* for many transactions, and its markers carry its sequence forward.
+which fences late batches and resets the sequence. A producer that uses Kafka's transaction protocol v1
+differs: it sends the same epoch, its *client epoch*, in many transactions, and does not reset its sequence.
+Its markers therefore record the next sequence number.
 """
 
 from __future__ import annotations
@@ -148,9 +149,10 @@ class ProducerStates:
             )
 
     def next_sequence(self, producer_id: int, client_epoch: int) -> int:
-        """Return the sequence number of the next batch that a Kafka producer sends with this client epoch.
+        """Return the sequence number that a Kafka producer's next batch must have.
 
-        State from before that epoch is ignored, because it belongs to an earlier producer.
+        `client_epoch` is the producer epoch that the client sends. The result is 0 if the log has nothing
+        from that epoch or a later one.
         """
         if not self.has_reached(producer_id, client_epoch):
             return 0
@@ -225,8 +227,9 @@ class ProducerStates:
     def forget_before(self, offset: int) -> None:
         """Forget the batches and markers below `offset`, and the producers that have no others.
 
-        This is for a promoted mirror, whose earlier batches came from another cluster's producers with the
-        same ids. A producer with an open transaction is kept, so that the transaction can be aborted.
+        This is for a mirror that has become writable. Its earlier batches came from another cluster, whose
+        producer ids can collide with this cluster's. A producer with an open transaction is kept, so that the
+        transaction can be aborted.
         """
         for producer_id, state in list(self._states.items()):
             if later := [batch for batch in state.batches if batch.base_offset >= offset]:

@@ -170,7 +170,9 @@ class LogScan:
         )
 
     def _keep(self, segment: Segment, damage: Damage) -> None:
-        """Report corruption, and index the next valid frame so that it stays readable."""
+        """Report a corrupt range without truncating it, and index the next valid batch so that it stays
+        readable.
+        """
         assert segment.index is not None
         defect = Defect(segment.path, damage.position, damage.end_position, damage.offset, damage.reason)
         self._findings.add_defect(defect, segment)

@@ -45,10 +45,14 @@ class RecoveredLog:
     names_unsynced: bool
     """Whether the directory's entries may not be durable yet."""
     closed_offset: int = -1
-    """The log end offset at which valid state was saved on close, or -1 if there is no such state."""
+    """The log end offset at which a clean shutdown saved the indexes and producer state, or -1 if it did
+    not.
+    """
     compacted: Extent = NEVER
     cut_epoch: int | None = None
-    """The leader epoch of the latest cut that was applied, or None if the log was never a mirror."""
+    """The leader epoch of the latest truncation (cut) that this log has applied as a mirror. It is 0 if there
+    has been none, and None if the log was never a mirror.
+    """
     defects: list[Defect] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     """Messages for the server's log about the problems found and the repairs made."""

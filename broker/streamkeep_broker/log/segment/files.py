@@ -10,9 +10,9 @@ leader-epochs                       where each leader epoch begins
 compaction                          how far the log was compacted (see `compaction.extent`)
 compaction-copied                   the same, for frames that were copied from a leader
 *.cleaned                           compaction output that is not swapped in yet
-replace-segments                    an order to swap that output in (see `compaction.replacement`)
-begin-anew                          an order to discard the whole log (see `full_truncation`)
-mirror                              the latest cut that a mirror's log has applied (see `cut_epoch`)
+replace-segments                    the intent to swap that output in (see `compaction.replacement`)
+begin-anew                          the intent to discard the whole log (see `full_truncation`)
+mirror                              the latest truncation that a mirror's log has applied (see `cut_epoch`)
 lost                                a marker: this log replaces one whose files were lost
 """
 

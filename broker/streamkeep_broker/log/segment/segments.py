@@ -56,10 +56,13 @@ class RemovedSegment(NamedTuple):
     """The marker file to create before removing the segment, if the new log start could not be
     checkpointed."""
     is_taken_over: Callable[[], bool]
-    """Returns whether the log has since been rebuilt or deleted, so that the owner must not remove these
-    paths."""
+    """Returns whether the log has since been rebuilt or deleted. If so, this segment's files must not be
+    deleted by path, because a new segment may have the same names.
+    """
     is_replaced: Callable[[], bool]
-    """Returns whether the next segment and its producer snapshot are durable."""
+    """Returns whether the next segment and its producer snapshot are durable, so that recovery no longer
+    needs this segment.
+    """
 
 
 class Segments:
@@ -120,8 +123,9 @@ class Segments:
         self.replacements = 0
         """How many times compaction has replaced segments."""
         self.is_taken_over = False
-        """Whether the log is being rebuilt or deleted. Segments detached earlier must not be removed by
-        path."""
+        """Whether the log is being rebuilt or deleted. If so, the files of segments that retention removed
+        earlier must not be deleted by path, because new segments may have the same names.
+        """
 
     # --- rolling ---
 

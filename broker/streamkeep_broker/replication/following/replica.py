@@ -169,8 +169,8 @@ class FollowingReplica:
         self._timer: asyncio.TimerHandle | None = None
         self._unacknowledged_bytes = 0
         self._probe = 0
-        """The number of the leader's latest leadership probe, which the follower echoes in its
-        acknowledgements.
+        """The latest number that the leader sent to check that it is still followed. Acknowledgements echo
+        it.
         """
         self._disk_waits = 0
         self._last_error_type: type[StreamkeepError] | None = None

@@ -35,9 +35,8 @@ class Candidate(NamedTuple):
     """
     caught_up_s: float
     seen_caught_up_s: float = -math.inf
-    """When the follower was last seen caught up.
-
-    Unlike `caught_up_s`, it gives a new follower no grace period.
+    """When the follower was last seen to have the leader's whole log. Unlike `caught_up_s`, this does not
+    count a new follower as caught up.
     """
     log_start_offset: int = 0
     advanced_s: float = -math.inf
@@ -65,9 +64,10 @@ class IsrRules(NamedTuple):
     """The number of in-sync replicas that a write needs."""
 
     def pace_s(self, in_sync: Iterable[Candidate]) -> float:
-        """Return the latest time at which min ISR replicas, counting the leader, were caught up.
+        """Return the latest time at which at least min ISR replicas, counting the leader, were caught up.
 
-        The lag of slow followers is measured from this time, so that they are not removed when all are slow.
+        A slow follower's lag is measured up to this time instead of up to the present, so that followers are
+        not removed from the ISR when all of them are slow.
         """
         times_s = [self.now_s, *sorted((each.caught_up_s for each in in_sync if each.live), reverse=True)]
         return times_s[min(self.required, len(times_s)) - 1]

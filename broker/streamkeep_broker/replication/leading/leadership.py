@@ -95,7 +95,9 @@ class Leadership:
         self.leader_epoch = image.leader_epoch
         self.epoch_start_offset = log.log_end_offset
         self.frozen: MirrorRecord | None = None
-        """The topic's mirror record if the topic is frozen in this epoch."""
+        """The topic's mirroring metadata if the topic is frozen (read-only) in this leader epoch, or else
+        None.
+        """
         self._image = image
         self._log = log
         self._logs = logs
@@ -259,7 +261,7 @@ class Leadership:
     def _find_retried(
         self, batch: RecordBatch, converted: ConvertedRecords | None, frozen: MirrorRecord
     ) -> Duplicate:
-        """Return the original offsets of a batch that was stored before its topic was frozen.
+        """Return the original offsets of a retried batch that was stored before its topic became read-only.
 
         Raises DuplicateSequenceError if those offsets are no longer known, and ReadOnlyTopicError for any
         batch that is not a duplicate.

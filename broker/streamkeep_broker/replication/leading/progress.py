@@ -9,9 +9,8 @@ Durability = Literal["fsync", "os"]
 
 MARK_S = 0.05
 MAX_MARKS = 64
-"""The most samples of the leader's log end kept per follower.
-
-They measure a lag of a few seconds to within 50 ms.
+"""The most (log end offset, time) samples that the leader keeps per follower to measure its lag in time. This
+is enough to measure a lag of a few seconds to within 50 ms.
 """
 
 

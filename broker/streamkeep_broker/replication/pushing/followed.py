@@ -28,11 +28,15 @@ from streamkeep_common.records.frame import unpack_header
 from streamkeep_proto.v1.replication_pb2 import EpochEndOffset, FollowEnd, FollowerHello, FollowStart
 
 FAR_BEHIND_BYTES = 16 * MIB
-"""A follower that lags by more is moved to the catch-up stream, unless the high watermark waits for it."""
+"""A follower that lags by more than this moves to the catch-up stream, unless the high watermark waits for
+it.
+"""
 
 CAUGHT_UP_BYTES = MIB
-"""A follower that lags by less is moved to the live stream. The gap between the two limits stops it from
-flapping when producers keep writing during the switch."""
+"""A follower that lags by less than this moves from the catch-up stream to the live stream.
+
+It is far below FAR_BEHIND_BYTES, so that writes during the move do not send the follower straight back.
+"""
 
 
 class Stream(Protocol):

@@ -32,7 +32,7 @@ UNFLUSHED_BYTES = 8 * MIB
 than its disk can write would have ever longer flushes, stalling the partitions that share the disk."""
 
 AWAITED_TURNS = 4
-"""One turn in this many goes to followers that the high watermark does not wait for."""
+"""One read in this many serves a replica outside the ISR, even if in-sync replicas have data waiting."""
 
 STUCK_S = 0.5
 """A follower's partition counts as stuck if it has used its share of the window and acknowledged nothing for
@@ -119,7 +119,9 @@ class PushSubscription(StreamSubscription, Generic[S]):
         self.unacknowledged_bytes = 0
         self.behind_bytes = source.bytes_after(next_offset)
         self.written_bytes = 0
-        """Bytes produced since the subscription began and not yet pushed, capped at one window."""
+        """The newly produced bytes that may still be sent without counting against the catch-up rate limit.
+        It never exceeds the size of the flow control window.
+        """
         self.pushed: deque[_InFlight] = deque()
         self.logged: deque[_InFlight] = deque()
         """Pushes that the follower has appended but not flushed."""
@@ -192,7 +194,9 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
 
     @property
     def is_trickling(self) -> bool:
-        """Whether the follower has yet to acknowledge a small amount of data."""
+        """Whether the follower has unacknowledged data, but so little that new batches should wait to be
+        combined.
+        """
         return 0 < self._unacknowledged_bytes < TRICKLE_BYTES
 
     def start(self, subscription_id: int, source: S, *, next_offset: int) -> PushSubscription[S]:

@@ -23,7 +23,8 @@ class Members:
         self._sessions: dict[_CheckedSession, asyncio.Timeout] = {}
 
     def check(self, caller: Caller, name: str, member_id: str, instance_id: str = "") -> Refusal:
-        """Return an error unless the caller may read the group and owns the member that it names.
+        """Return an error unless the caller may read the group, and the given member belongs to its
+        principal.
 
         Knowing a member id proves nothing, because DescribeGroups reveals member ids.
         """

@@ -106,7 +106,10 @@ def _check_markers(caller: Caller, request: WriteMarkersRequest) -> Refusal:
 async def _take_restore_point(
     caller: Caller, request: TakeRestorePointRequest, proceed: Proceed
 ) -> TakeRestorePointResponse:
-    """Authorize a restore point, and remove from it the groups that the caller may not describe."""
+    """Authorize taking a restore point, which is a consistent snapshot of log end offsets and group offsets.
+
+    Groups that the caller may not describe are removed from the result.
+    """
     require(caller.check(CLUSTER_ACTION, CLUSTER))
     check_count(len(request.topic_ids))
     for topic_id in request.topic_ids:
