@@ -20,7 +20,9 @@ from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 NO_ADDRESS = ""
 
 _VOID = -1
-"""The metadata index of an invalidated topic: the next response about the topic replaces it."""
+"""Stands in for a topic's metadata log index once its cached metadata is invalid. It is lower than any real
+index, so the next response about the topic replaces the cached one.
+"""
 
 
 @dataclass(slots=True)

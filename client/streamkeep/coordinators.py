@@ -42,8 +42,9 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 PACE = RetryPolicy(first_wait_ms=50, max_wait_ms=200)
-"""The backoff between rounds without a response. It is short so that a new active coordinator is found
-quickly."""
+"""The backoff after every coordinator has been tried without success. It is short so that a new active
+coordinator is found quickly.
+"""
 
 _LATER = (
     NoQuorumError,
@@ -59,10 +60,11 @@ _NO_LISTENER = {"Connection refused": "connection refused", "Domain name not fou
 """Maps the network errors that mean nothing is listening to the wording of our messages."""
 _SILENT = "before receiving SETTINGS"
 _NOT_GRPC = "Failed parsing HTTP/2"
-"""Fragments of gRPC's errors for a peer that accepts the connection but is silent or does not speak gRPC."""
+"""The text in gRPC's error for a peer that accepts the connection but does not speak gRPC."""
 _ELSEWHERE = (RemovedError, ClusterMismatchError, NotACoordinatorError)
-"""Errors that concern only the process that was asked. An insufficient feature level is not one of them:
-it applies to the whole cluster, so it is final."""
+"""Errors that concern only the process that was asked, so another coordinator may still succeed. An
+insufficient feature level is not among them, because it applies to the whole cluster.
+"""
 
 
 class Target(Enum):

@@ -13,7 +13,9 @@ if TYPE_CHECKING:
     from streamkeep.producer.producer import Producer
 
 TOPIC_SETTINGS = {"retention_ms": "-1", "timestamp_after_max_ms": "-1"}
-"""Dead letters keep their timestamps, so time-based retention would delete old ones immediately."""
+"""The settings of a dead-letter topic. Dead letters keep their original timestamps, so time-based retention
+would delete old ones immediately.
+"""
 
 UNSENDABLE = (TypeError, ValueError, BatchTooLargeError)
 """The errors that a producer raises for a record that it cannot send."""

@@ -31,34 +31,41 @@ from streamkeep_proto.v1.errors_pb2 import LeaderHint
 _logger = get_logger(__name__)
 
 TOPICS_AT_A_TIME = 500
-"""A request may name 1,000 topics, but the response must also fit into one message."""
+"""The most topics in one metadata request. A request may name 1,000, but the response must also fit into one
+message.
+"""
 
 REFRESH_INTERVAL_S = 60.0
 """Topics in use are refreshed this often even without errors, to discover new partitions."""
 
 ROUND_TIMEOUT_S = 10.0
-"""A refresh round ends after this long even if no coordinator responds."""
+"""A metadata refresh fails after this long if no coordinator responds."""
 
 SILENCE_S = 2.0
-"""After this long without a response a warning is logged, while the round continues."""
+"""A warning is logged if a metadata refresh gets no response for this long. The refresh keeps trying."""
 
 RETRY_INTERVAL_S = 1.0
-"""The delay before a failed round is retried. Callers waiting for a leader may not request another."""
+"""The delay before the metadata is refreshed again after a failure or a stale response. The retry is
+automatic, because callers that are waiting for a leader might not request one.
+"""
 
 _PACE = RetryPolicy(first_wait_ms=10, max_wait_ms=80)
-"""The backoff between consecutive rounds. It is short because a crashed leader is replaced after about
-0.35 s, and the client should notice promptly."""
+"""The backoff between consecutive metadata refreshes. It is short because a crashed leader is replaced after
+about 0.35 s, and the client should notice promptly.
+"""
 
 _HASTE_S = 1.0
-"""A problem that lasts this long is unlikely to end soon, so refreshes slow down."""
+"""Once metadata refreshes have followed one another for this long, they switch to a slower backoff, because
+the problem that causes them is unlikely to end soon.
+"""
 
 _PATIENT_PACE = RetryPolicy(first_wait_ms=250, max_wait_ms=250)
 
 _CALM_S = 1.0
-"""After this long without a round, the next one starts without backoff."""
+"""If no metadata refresh has run for this long, the next one starts without a backoff."""
 
 _LEARN_S = 1.0
-"""How long `learn` waits for a refresh before it settles for the cached metadata."""
+"""How long `MetadataCache.learn` waits for a refresh before it gives up and keeps the cached metadata."""
 
 _MISSING_ROUNDS = 3
 """A coordinator may not know a new topic yet, so a missing topic is requested this many times."""

@@ -37,10 +37,14 @@ ITEMS_PER_REQUEST = 1_000
 """Brokers accept 10,000 partitions in a request, but must handle all of them within the call's timeout."""
 
 _MIN_CALL_S = 0.05
-"""Enough time for an immediate response. A call gets this much even if the deadline has passed."""
+"""The shortest timeout of a call to a broker, even if the caller's deadline has passed. It is enough for an
+immediate response.
+"""
 
 _TRANSACTION_CALL_S = 3.0
-"""Longer than a host waits for markers, and about as long as it takes to replace a hung host."""
+"""The timeout of one call to the broker that coordinates a transaction or a group. It is longer than that
+broker waits for transaction markers, and about as long as it takes to replace a hung broker.
+"""
 
 
 class Item(Protocol):

@@ -873,8 +873,8 @@ class Admin:
 
     async def redrive_queue(self, queue: str, *, until: int | None = None) -> int:
         """Deliver the queue's dead letters (jobs that failed for good) again as new jobs, and return their
-        number. `until` excludes the dead letters at or after that offset. Nothing is written to the queue's
-        topic.
+        number. `until` is an offset in the dead-letter topic; dead letters at or after it are left out.
+        Nothing is written to the queue's topic.
         """
         end = await queues.dead_letter_end(self._client, queue, None if until is None else offset_of(until))
         request = AlterQueueRequest(queue=queue, redrive=end)
@@ -980,10 +980,11 @@ class Admin:
     ) -> Report:
         """Make this cluster's mirrors of a link (default: all) writable after the loss of the link's source.
 
-        Transactions and group offsets go back to the latest restore point, and the committed records that
-        this cuts are saved in `<topic>.diverged`. `keep_all` cuts nothing, and may leave transactions
-        incomplete. New records begin `skip` offsets after the kept ones. Raises MirrorOperationError if the
-        link is unknown, or if it has no restore point and `keep_all` is false.
+        Transactions and group offsets are rolled back to the latest restore point, a set of offsets that
+        splits no transaction. The committed records that this removes are saved in `<topic>.diverged`.
+        `keep_all` removes nothing, and may leave transactions incomplete. New records begin `skip` offsets
+        after the kept ones. Raises MirrorOperationError if the link is unknown, or if it has no restore point
+        and `keep_all` is false.
         """
         from streamkeep.mirror.operations.failover import failover
 
@@ -1005,10 +1006,12 @@ class Admin:
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> Report:
-        """After a failover to this cluster, make the recovered source's topics (default: all) its mirrors.
+        """After a failover to this cluster, turn the recovered source's topics (default: all) into mirrors of
+        this cluster's topics.
 
-        The committed records that only the source has are saved there in `<topic>.diverged`, and then cut.
-        Raises MirrorOperationError if this cluster's topics were not promoted from that source.
+        Committed records that only the source has are saved there in `<topic>.diverged`, and then removed
+        from their topics. Raises MirrorOperationError if this cluster's topics were not promoted from that
+        source.
         """
         from streamkeep.mirror.operations.failback import failback
 

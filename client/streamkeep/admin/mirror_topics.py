@@ -34,9 +34,11 @@ from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 async def alter_mirrors(
     client: Client, changes: Iterable[MirrorChange], *, validate_only: bool = False
 ) -> list[MirrorRecord]:
-    """Change the mirror state of several topics atomically, and return their new records in the same order.
+    """Change the mirror state of several topics atomically, and return each topic's new mirror metadata, in
+    the same order.
 
-    Raises StaleMirrorVersionError, and changes nothing, if any topic is not at its expected version.
+    Raises StaleMirrorVersionError, and changes nothing, if any topic's mirror metadata does not have the
+    version that its change expects.
     """
     request = AlterMirrorsRequest(
         changes=changes, validate_only=validate_only, change_id=client.rng.randbytes(ID_BYTES)
@@ -67,7 +69,9 @@ async def create_mirror(client: Client, topic: NewTopic) -> TopicOutcome:
 async def alter_mirror_settings(
     client: Client, name: str, version: int, settings: Mapping[str, str], unset: Iterable[str] = ()
 ) -> TopicOutcome:
-    """Set and unset settings of a mirror topic. Raises StaleMirrorVersionError unless it is at `version`."""
+    """Set and unset settings of a mirror topic. Raises StaleMirrorVersionError unless the topic's mirror
+    metadata is still at `version`.
+    """
     change = AlterTopicSettings(name=name, set=settings, unset=unset, mirror_version=version)
     return await _change_topic(
         client, methods.ALTER_TOPIC_SETTINGS, AlterTopicSettingsRequest(topics=[change])
@@ -75,7 +79,9 @@ async def alter_mirror_settings(
 
 
 async def add_mirror_partitions(client: Client, name: str, version: int, count: int) -> TopicOutcome:
-    """Grow a mirror topic to `count` partitions. Raises StaleMirrorVersionError unless it is at `version`."""
+    """Grow a mirror topic to `count` partitions. Raises StaleMirrorVersionError unless the topic's mirror
+    metadata is still at `version`.
+    """
     change = PartitionCount(name=name, partitions=count, mirror_version=version)
     return await _change_topic(client, methods.ADD_PARTITIONS, AddPartitionsRequest(topics=[change]))
 

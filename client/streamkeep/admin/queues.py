@@ -53,8 +53,9 @@ async def alter_queue(client: Client, request: AlterQueueRequest) -> int:
 
 
 async def dead_letter_end(client: Client, queue: str, until: int | None) -> DeadLetterEnd | None:
-    """Return the offset in the dead-letter topic at which a redrive or discard must stop: `until` if it is
-    given, or else the end of the queue's dead letters. Returns None if the queue has never had a dead letter.
+    """Return the offset in the dead-letter topic before which dead letters are to be redelivered or
+    discarded: `until` if it is given, or else the end of the queue's dead letters. Returns None if the queue
+    has never had a dead letter.
     """
     topic = (await describe_queue(client, queue)).definition.dead_letters
     try:

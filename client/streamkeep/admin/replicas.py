@@ -22,7 +22,7 @@ from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo
 from streamkeep_proto.v1.replication_pb2 import HashReplica, HashReplicasRequest
 
 HASH_TIMEOUT_S = 300.0
-"""Enough to read and hash a replica of about 100 GB."""
+"""The timeout for hashing one replica. It is enough for a replica of about 100 GB."""
 
 AT_A_TIME = 4
 """How many partitions are hashed concurrently. Hashing competes with clients for the disks."""

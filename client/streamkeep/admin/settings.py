@@ -25,7 +25,9 @@ SettingsArgument = Mapping[str, str | int]
 for `on` and `off`."""
 
 TOPIC_SETTINGS_AT_A_TIME = 500
-"""Each topic's settings take a few kilobytes, and the response must fit into one message."""
+"""The most topics whose settings are requested at once. Each topic's settings take a few kilobytes, and the
+response must fit into one message.
+"""
 
 _SOURCES = {
     FROM_DEFAULT: "default",

@@ -25,8 +25,10 @@ class OpenTransaction(NamedTuple):
     first_offset: int
     start_time_ms: int
     transactional_id: str | None = None
-    """None if the transaction is hanging, which means that no host will ever send its marker. Empty if
-    ACLs may hide the id, in which case the caller cannot tell whether it is hanging."""
+    """The transaction's id, or None if the transaction is hanging, which means that no transaction
+    coordinator will ever send its marker. Empty if ACLs may hide the id, in which case the caller cannot tell
+    whether the transaction is hanging.
+    """
 
 
 class TransactionListing(NamedTuple):

@@ -17,10 +17,12 @@ PACE = RetryPolicy(first_wait_ms=5, max_wait_ms=250)
 """The backoff between polls."""
 
 SHOWN = 3
-"""How many obstacles a timeout error lists. The rest are only counted."""
+"""How many of the reasons for a timeout its error message lists. The rest are only counted."""
 
 Poll = Callable[[], Awaitable[list[str]]]
-"""Returns the remaining obstacles as sentences, most important first, or an empty list when done."""
+"""A function that returns the reasons why the wanted state is not reached yet, most important first. It
+returns an empty list once the state is reached.
+"""
 
 
 async def until_clear(poll: Poll, *, wanted: str, timeout_s: float, clock: Clock, rng: random.Random) -> None:

@@ -124,7 +124,9 @@ class Consumer(Handle, Generic[K, V]):
         self.member = self._handoff.member
         """The SDK's internal interface to this consumer. It may change in any release."""
         self._was_interrupted = False
-        """A wait was interrupted, so a batch may still arrive for it until `_settle` runs."""
+        """Whether Ctrl-C has interrupted a wait for records. The event loop may still complete that wait, so
+        `_settle` must return its batch to the consumer's buffer.
+        """
         self._guard = ReadGuard()
         self._loops = LoopWatcher(has_group=bool(group))
         super().__init__(self.member)
@@ -426,7 +428,7 @@ class Consumer(Handle, Generic[K, V]):
 
     def _arrivals(self, until: Mapping[AnyTopicPartition, int]) -> Generator[bool, None, None]:
         """Wait for the batches that lie before the offsets in `until`, and yield True whenever one is ready
-        to be taken from the `Handoff`. Rebalance hooks are run between batches.
+        for this thread to take. Rebalance hooks are run between batches.
         """
         self._settle()
         batches = self.member.batches_until(until, defer_notice)
@@ -478,7 +480,7 @@ class ReadGuard:
     def __init__(self) -> None:
         self._reading = threading.RLock()
         self._batches = threading.RLock()
-        """Held while batches that have arrived are taken or put back."""
+        """Held while fetched batches are taken by the reading thread or returned to the consumer's buffer."""
         self._reader: threading.Thread | None = None
         self._handled: BaseException | None = None
 

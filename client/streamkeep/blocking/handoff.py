@@ -39,11 +39,15 @@ class Handoff(Cursor):
         super().__init__(self.member.put_back)
         self.arrived: tuple[AnyBatch, ...] = ()
         self.failure: RecordDecodeError | None = None
-        """A decoding error that is waiting for the thread, like `arrived`. It is raised only once."""
+        """A decoding error that the reading thread has yet to raise. It is raised only once."""
         self.notice: Notice | None = None
-        """A rebalance notice for the thread. Hooks may call this package, so they cannot run on the loop."""
+        """An assignment change whose rebalance hook the reading thread must run. Hooks may make blocking
+        calls, so they cannot run on the event loop.
+        """
         self._taken: Mapping[TopicPartition, int] = {}
-        """Like `in_progress`, but only for the batches that the thread has taken from `arrived`."""
+        """The first offset, in each partition, of the records that the reading thread has taken and may still
+        be processing.
+        """
         self._stopping: asyncio.Task[None] | None = None
 
     # --- run on the loop at the thread's request ---

@@ -5,7 +5,9 @@ from __future__ import annotations
 import threading
 
 _SIGNAL_POLL_S = 0.1
-"""The polling interval for signals. One that arrives just before a thread blocks does not wake it."""
+"""How often a waiting thread wakes to check for signals. A signal that arrives just before the thread blocks
+would otherwise go unnoticed.
+"""
 
 
 class Latch:

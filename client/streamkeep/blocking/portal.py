@@ -27,7 +27,9 @@ THREAD_NAME = "streamkeep-blocking"
 _EXIT_S = 1.0
 """How long interpreter exit waits for pending deliveries."""
 _STUCK_S = 5.0
-"""After this long, the loop is assumed to be stuck in user code and is abandoned."""
+"""At interpreter exit, an event loop that has not stopped after this long is assumed to be stuck in user
+code, and is abandoned.
+"""
 
 _FORKED = (
     "this process was forked after streamkeep.blocking had been used in its parent, and neither its thread "
@@ -189,9 +191,11 @@ async def _leave(resources: list[LoopResource]) -> None:
 
 
 PORTAL = Portal()
-"""The portal of this process."""
+"""The background event loop that all blocking clients of this process share."""
 
 
 os.register_at_fork(after_in_child=PORTAL.forget)
 atexit.register(PORTAL.end)
-"""Registered at import, not on first use, so that the application's own exit handlers run before it."""
+"""The exit handler is registered at import, not on first use, so that the application's own exit handlers run
+before it.
+"""

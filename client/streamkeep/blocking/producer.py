@@ -51,11 +51,15 @@ _INTERRUPTED_CLOSE_MS = 1_000
 """How long a `with` block keeps delivering after Ctrl-C. A second Ctrl-C ends that wait too."""
 
 _PLAIN: object = bytes
-"""Typed as object, because a type checker would conclude that a value of type V is never bytes."""
+"""The class `bytes`, with which the fast path compares a value's class. It is typed as object because a type
+checker would otherwise conclude that a value of type V is never bytes.
+"""
 
 _STAGED_BYTES = MIB
 _STAGED_PART = 16
-"""Staged records are limited to _STAGED_BYTES, and to this fraction (1/16) of the buffer."""
+"""Records that are queued for the event loop may take at most 1/16 of `buffer_bytes`, and never more than
+_STAGED_BYTES.
+"""
 
 
 class Producer(Handle, Generic[K, V]):

@@ -22,8 +22,9 @@ from streamkeep_common.tasks import cancel_and_wait, start_task
 _logger = get_logger(__name__)
 
 _PAUSE_S = 0.001
-"""The polling interval while threads are sending. Waking the loop costs a sender more than ten records do,
-and would collect only a few. An idle producer is woken immediately."""
+"""How often the event loop polls the record queue while threads are sending. Waking the loop for each record
+would cost the sending thread more than queuing ten records does. An idle producer is woken immediately.
+"""
 
 _CLOSED = "the producer is closed"
 _NOT_TAKEN = "the producer was closed before it could take the record"
@@ -51,8 +52,9 @@ class Pump:
         self.producer = producer
         self._taken: deque[StagedRecords] = deque()
         self._giving: StagedRecords | None = None
-        """The first of `_taken` while it is being transferred. The producer may already have some of its
-        records."""
+        """The queue entry that is being passed to the asyncio producer, which may already have accepted some
+        of its records.
+        """
         self._transaction: TransactionState | None = None
         self._working: asyncio.Task[None] | None = None
 

@@ -52,19 +52,19 @@ class Jobs(BaseJobs[Job[K, V]]):
     """Like `streamkeep.Jobs`."""
 
     def ack(self) -> None:
-        """As `Job.ack`, for all jobs that are not settled yet."""
+        """Acknowledge every job that has no outcome yet; see `Job.ack`."""
         PORTAL.call(partial(self._settle_rest, "acknowledged"))
 
     def retry(self, *, after_ms: int | None = None) -> None:
-        """As `Job.retry`, for all jobs that are not settled yet."""
+        """Retry every job that has no outcome yet; see `Job.retry`."""
         PORTAL.call(partial(self._settle_rest, Retry(after_ms=after_ms)))
 
     def reject(self, reason: str = "") -> None:
-        """As `Job.reject`, for all jobs that are not settled yet."""
+        """Move every job that has no outcome yet to the dead-letter topic; see `Job.reject`."""
         PORTAL.call(partial(self._settle_rest, Reject(reason)))
 
     def release(self) -> None:
-        """As `Job.release`, for all jobs that are not settled yet."""
+        """Hand every job that has no outcome yet back to the queue; see `Job.release`."""
         PORTAL.call(partial(self._settle_rest, "released"))
 
 
@@ -145,7 +145,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         PORTAL.post(self._on_loop.stop)
 
     def close(self) -> None:
-        """Stop, wait for `run` to end, store the last outcomes and leave the queue."""
+        """Stop, wait for `run` to end, store the outcomes of the last jobs and leave the queue."""
         self._leave(self._on_loop.close)
 
 

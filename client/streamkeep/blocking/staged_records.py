@@ -21,8 +21,9 @@ from streamkeep_common.errors import StreamkeepError, UnknownPartitionError
 from streamkeep_common.tasks import start_task
 
 Row: TypeAlias = tuple[bytes | None, bytes | None, HeadersArgument | None, int | None, int | None]
-"""Value, key, headers, timestamp in ms and partition. They form one object so that Ctrl-C cannot leave
-half a record appended."""
+"""One queued record: its value, key, headers, timestamp in ms and partition. The fields form one tuple so
+that Ctrl-C cannot leave half a record appended.
+"""
 
 
 class StagedRecords:
@@ -205,7 +206,9 @@ class StagedColumns(StagedRecords):
     def __init__(self, topic: str, wanted: asyncio.Event, columns: Columns) -> None:
         super().__init__(topic, wanted)
         self.refusal: BaseException | None = None
-        """The reason for a rejection, which is raised to the caller and not logged."""
+        """The error with which these records were rejected. It is raised to the caller of `send_many` instead
+        of being logged.
+        """
         self._columns = columns
         self._giving: asyncio.Task[Deliveries] | None = None
         self._is_recalled = False

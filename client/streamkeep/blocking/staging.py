@@ -41,9 +41,12 @@ class Staging:
 
     def __init__(self, limit_bytes: int, *, is_paused: bool = False) -> None:
         self._is_paused = is_paused
-        """The producer has a transactional id and no open transaction."""
+        """Whether new records are rejected because the producer is transactional and has no open transaction.
+        """
         self.wanted = asyncio.Event()
-        """Wakes the loop when there are records to take or a thread is waiting for staged ones."""
+        """Wakes the event loop when records have been queued, or when a thread starts to wait for queued
+        records to be sent.
+        """
         self.partitions: dict[str, int] = {}
         """The last known partition count of each topic in use. A topic is removed when sending to it
         fails."""
@@ -51,8 +54,9 @@ class Staging:
         self._queue: list[StagedRecords] = []
         self._plain: dict[str, StagedValues] = {}
         self._rows: dict[str, StagedRows] = {}
-        """Each topic's last queue entry, which receives its next record. It is in either `_plain` or
-        `_rows`."""
+        """The queue entry to which each topic's next record is appended. A topic's entry is in `_plain` if
+        its records have only values, and otherwise in `_rows`.
+        """
         self._staged_bytes = 0
         self._is_asleep = True
         self._pauses = 0

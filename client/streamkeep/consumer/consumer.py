@@ -51,7 +51,7 @@ from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
 _RECORDS_PER_TURN = 4_096
-"""The most records that are returned one by one without checking whether to yield to the event loop."""
+"""The most records that `async for` returns before the consumer checks whether to yield to the event loop."""
 
 _UNKNOWN = Outcome.UNKNOWN  # Looking up a member of an enum is too slow to do for each record.
 

@@ -17,7 +17,7 @@ class Cursor:
     """Tracks the application's position within the batches that the consumer has taken from its fetch buffer.
 
     A partition reader's position advances by whole batches, so it is ahead of a program that reads record by
-    record. `put_back` returns a batch to the front of its partition's buffer.
+    record. The callback `put_back` returns a batch to the front of its partition's buffer.
     """
 
     def __init__(self, put_back: Callable[[AnyBatch], None]) -> None:
@@ -75,8 +75,9 @@ class Cursor:
         return True
 
     def put_back_all(self) -> bool:
-        """Return all records that the application has not received yet to their partitions' buffers. Returns
-        False if the current batch had no records left, as `put_back_records` does.
+        """Return every record that was taken from the fetch buffer, but not given to the application yet, to
+        its partition's buffer. The result is True if the batch that was being iterated over had unread
+        records.
         """
         return self.put_back_records()
 

@@ -42,13 +42,17 @@ class _Decoder:
 
 
 class SchemaGate:
-    """Tells a consumer whether its serializers have the schemas for a batch, so that it can hold it back."""
+    """Checks whether a consumer's serializers have fetched the schemas that a batch needs, so that the
+    consumer can delay the batch until they have.
+    """
 
     def __init__(self) -> None:
         self._serializers: list[tuple[str | None, Literal["key", "value"], FetchesSchemas]] = []
 
     def add(self, key_serializer: object, value_serializer: object, *, topic: str | None = None) -> None:
-        """Add the serializers of a topic or of all topics. Those that use no registry are ignored."""
+        """Register the key and value serializers of one topic, or of all topics. Serializers that use no
+        schema registry are ignored.
+        """
         if isinstance(key_serializer, FetchesSchemas):
             self._serializers.append((topic, "key", key_serializer))
         if isinstance(value_serializer, FetchesSchemas):
@@ -61,7 +65,9 @@ class SchemaGate:
         return all(serializer.can_decode(column) for serializer, column in self._columns(batch))
 
     async def prepare(self, batch: ConsumedBatch) -> None:
-        """Work on fetching the batch's schemas, and return soon. Raises SchemaRegistryError if refused."""
+        """Start fetching the batch's schemas, and wait briefly. Call this repeatedly until `is_ready` is
+        true. Raises SchemaRegistryError if the registry rejects a request.
+        """
         for serializer, column in self._columns(batch):
             await serializer.prepare(column)
 

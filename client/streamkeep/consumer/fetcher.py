@@ -61,7 +61,9 @@ class Fetcher:
     def __init__(self, client: Client, options: ConsumerOptions, counts: ConsumerCounts) -> None:
         self.readers: dict[TopicPartition, PartitionReader] = {}
         self.named_topics: Collection[str] | None = None
-        """The topics that a subscription names; others match its pattern. None without a subscription."""
+        """The topics that the subscription lists by name, as opposed to those that only match its pattern.
+        None if the consumer is not subscribed.
+        """
         self._client = client
         self._reset = options.reset
         self._rack = options.rack
@@ -77,7 +79,9 @@ class Fetcher:
         self._leaderless_since_s: float | None = None
         self._has_warned = False
         self.moves = 0
-        """Counts the position changes other than by taking records: assignments, seeks, resets and skips."""
+        """The number of times that a position has changed for a reason other than reading: an assignment, a
+        seek, an offset reset or a skip.
+        """
         self._closed = False
         self.loop = OwnLoop("consumer")
         self.loop.check()
@@ -130,8 +134,8 @@ class Fetcher:
         self._restart(reader)
 
     def take(self) -> ConsumedBatch | None:
-        """Return a fetched batch, or None if there is none. Partitions take turns, and if the partition whose
-        turn it is has failed, its error is raised.
+        """Return a fetched batch, or None if there is none. Partitions are served round-robin, and if the
+        next one has failed, its error is raised.
         """
         while self._turns:
             reader = self._turns.popleft()

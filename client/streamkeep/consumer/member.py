@@ -71,12 +71,14 @@ from streamkeep_common.tasks import start_task
 from streamkeep_common.topics import PROVISIONAL_METADATA
 
 _NEAR_RECORDS = 256
-"""This many records after an undecodable one are split from the rest of their batch. If they are undecodable
-too, the cost of skipping each does not depend on the size of the batch."""
+"""After an undecodable record, this many of the following records are split off into a small batch. If they
+are undecodable too, skipping each one then copies only that batch instead of the whole original.
+"""
 
 _CANCELLATION_TURNS = 3
-"""A task inside a cancelled `wait_for` is itself cancelled only a few event loop iterations later. The next
-reader waits this many iterations before it treats that task as a concurrent reader and raises."""
+"""How many event loop iterations a read waits for the previous reading task to end before it reports a
+concurrent read. A task inside a cancelled `wait_for` is itself cancelled only a few iterations later.
+"""
 
 _POLL_BATCHES = 64
 """The most batches that one poll returns. For a small batch, passing it to another thread costs more than
@@ -138,7 +140,7 @@ class Member:
         self.schemas = self._decoder.schemas
         self._interceptors = tuple(arguments["interceptors"])
         self._is_raw = keys is BYTES and values is BYTES and not self._interceptors
-        """Batches need no decoding or interception."""
+        """Whether batches can be returned as fetched, because there are no serializers or interceptors."""
         self._is_threaded = thread_cursor is not None
         self._fetcher: Fetcher | None = None
         self._manual_commits: ManualCommits | None = None
@@ -148,7 +150,9 @@ class Member:
         self._ended = asyncio.Event()
         self._waiting: asyncio.Task[Any] | None = None
         self._turn_began_s: float | None = None
-        """None if the consumer has yielded to the event loop since the last batch."""
+        """When the application began to take batches without yielding to the event loop, or None if the loop
+        has run since the last batch.
+        """
 
     # --- lifecycle ---
 

@@ -65,21 +65,21 @@ class PartitionReader:
         """Identifies this reader's batches, so that a batch from another reader is never put back here."""
         self.position = self.fetch_offset = max(offset, 0)
         self.begins_anywhere = offset == BEGINNING
-        """Whether the reader starts at the log start, whose offset is not known yet."""
+        """Whether the reader starts at the log start offset, whose value is not known yet."""
         self.high_watermark = self.log_start_offset = UNKNOWN
         self.end_offset = UNKNOWN
         """The last known end offset for the reader's isolation level."""
         self.subscription = NOT_SUBSCRIBED
         self.failure: StreamkeepError | None = None
-        """Raised once all batches fetched before it have been returned, and then again until a seek."""
+        """The error that ended the fetch. Reads raise it after the buffered batches, until a seek."""
         self.damages = 0
         """The number of consecutive fetches that returned or reported corrupt data."""
         self.paused = False
-        """Stopped by the application, until it calls `resume`."""
+        """Whether the application has paused the partition."""
         self.held = False
-        """Stopped by a bounded read that has reached its end offset in this partition."""
+        """Whether a read with `until` has reached its end offset here, which suspends the partition."""
         self.withheld = False
-        """Stopped by the group, for example because it is being revoked or `on_assigned` has not run yet."""
+        """Whether the group has suspended the partition, as during a revocation or before `on_assigned`."""
         self.position_epoch = 0
         """The leader epoch of the last record before the position, or 0 if unknown."""
         self._window_bytes = window_bytes

@@ -43,7 +43,9 @@ class Route:
         self.timer: asyncio.TimerHandle | None = None
         self.resetting: asyncio.Task[None] | None = None
         self.fallback_timer: asyncio.TimerHandle | None = None
-        """While this timer runs, the leader is not asked for a redirect."""
+        """The timer that is started when fetching from a follower has failed. Until it fires, the consumer
+        reads from the leader and does not ask to be redirected.
+        """
         self._rack = rack
 
     @property

@@ -55,7 +55,7 @@ class Membership:
         self._assignment = 0
         self._session_timeout_s = self._grace_s = 0.0
         self._acknowledged_s = NEVER
-        """When the last heartbeat or join that the host has answered was sent."""
+        """When the member sent the latest heartbeat or join that the group's coordinator has answered."""
         self._broken_s: float | None = None
         self._is_over = False
         self._joined_s = 0.0

@@ -43,12 +43,18 @@ from streamkeep_proto.v1.groups_pb2 import (
 
 FIND_HOST_S = 5.0
 LEAVE_S = 1.0
-"""How long a member waits for its leave to be confirmed. The host also detects the departure by itself."""
+"""How long a member waits for the group's coordinator to confirm that it has left. The coordinator also
+detects the departure by itself.
+"""
 SILENT_S = 2.0
-"""After this long without a response, the host is presumed stopped or unreachable and is looked up again."""
+"""After this long without a response, the broker that coordinates the group is presumed stopped or
+unreachable, and is looked up again.
+"""
 SLOW_OPENING_S = 6.0
-"""Replaces SILENT_S after a stream did not even open in time. Where a firewall drops packets to the record
-port, falling back to gRPC takes a second for each address of the host."""
+"""The timeout that replaces SILENT_S after a stream has failed to open in time. If a firewall drops packets
+to the broker's record port (its non-gRPC port), falling back to gRPC takes a second for each of the broker's
+addresses.
+"""
 
 _NO_MEMBER = (UnknownMemberError, FencedMemberEpochError)
 """Errors that mean that the member is unknown or its partitions were reassigned. It may rejoin."""
@@ -131,7 +137,7 @@ class MemberSession:
         self._running: asyncio.Task[None] | None = None
         self._woken = asyncio.Event()
         self.is_accepted = False
-        """Whether the host has accepted the member on the current stream."""
+        """Whether the group's coordinator has accepted the member on the current stream."""
         self._end: StreamkeepError | None = None
         """The reason why the session ended, if known."""
         self._stream: MemberStream | None = None

@@ -21,14 +21,17 @@ from streamkeep_common.limits import KIB, MAX_RECORDS_PER_BATCH
 from streamkeep_common.partitioning import KeyHashes
 
 _RESERVE_BYTES = 16 * KIB
-"""Space is reserved from the pool in steps of this size, so that most appends only compare two numbers."""
+"""A batch reserves buffer space in steps of this size, so that most appends only compare two numbers."""
 
 _FIRST_RESERVE_BYTES = KIB
-"""The first steps are smaller: a few records for each of thousands of partitions must not fill the buffer."""
+"""The size of a batch's first reservation of buffer space. It is small so that a few records for each of
+thousands of partitions do not fill the buffer.
+"""
 
 _CROWDED = MAX_RECORDS_PER_BATCH - _RESERVE_BYTES // ENTRY_OVERHEAD_BYTES
-"""At this record count a batch reserves no more space. The space that it still has cannot take it past
-MAX_RECORDS_PER_BATCH."""
+"""A batch with this many records counts as full. The margin ensures that the space that it has already
+reserved cannot take it past MAX_RECORDS_PER_BATCH.
+"""
 
 
 class QueueListener(Protocol):

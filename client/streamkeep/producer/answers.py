@@ -19,13 +19,16 @@ class Action(Enum):
     TRY_AGAIN = auto()
     """Resend the batch to the same broker after a backoff."""
     RENUMBER = auto()
-    """An earlier batch is missing; the sequencer decides what to do."""
+    """The broker lacks an earlier batch of this producer. The partition's `Sequencer` resends the earlier
+    batches or restarts the sequence numbers.
+    """
     SPLIT = auto()
     """Resend the batch in halves, if it has more than one record."""
     SPLIT_BY_TIME = auto()
-    """Like SPLIT, as long as the timestamps differ, since some of them may be valid."""
+    """Resend the batch in halves if its timestamps differ, because the broker may accept some of them."""
     SPLIT_BY_KEY = auto()
-    """Like SPLIT, as long as only some of the records have keys."""
+    """Resend the batch in halves if only some of its records have keys, because the broker may accept those.
+    """
     GIVE_UP = auto()
     """The batch will never be accepted."""
 

@@ -18,7 +18,9 @@ from streamkeep_common.seams.network import Network
 Compression = Literal["none", "gzip", "snappy", "lz4", "zstd"]
 
 MAX_IN_FLIGHT = 5
-"""A broker remembers this many batches per producer and partition to detect duplicates (KIP-98)."""
+"""The highest allowed `max_in_flight`. A broker remembers this many batches per producer and partition to
+detect duplicates (KIP-98).
+"""
 
 MAX_BATCH_BYTES = MIB
 

@@ -18,7 +18,9 @@ NO_LEADER = -1
 
 
 TURN_BYTES = 16 * KIB
-"""Kafka's default `batch.size`. It is small enough that a slow producer still reaches all partitions soon."""
+"""How many bytes of records without a key go to one partition before another is chosen. This is Kafka's
+default `batch.size`, which is small enough that a slow producer still reaches all partitions soon.
+"""
 
 
 class StickyPartitioner:

@@ -82,7 +82,7 @@ _CANCELLED_CLOSE_MS = 1_000
 T = TypeVar("T")
 
 _STALE = -2
-"""Marks the cached time as out of date. No batch has this timestamp."""
+"""The value of the cached current time when the clock must be read again. No batch has this timestamp."""
 
 
 class Producer(Generic[K, V]):
@@ -185,7 +185,7 @@ class Producer(Generic[K, V]):
         options = ProducerOptions(**options_of(locals()))
         self._init_client(bootstrap, options, network=network, clock=clock, rng=rng)
         self._is_raw = key_serializer is BYTES and value_serializer is BYTES and not interceptors
-        """Records need no encoding or interception, so they can take the fast path."""
+        """Whether records can take the fast path, because there are no serializers or interceptors."""
         self._encoder = RecordEncoder(key_serializer, value_serializer)
         self._interceptors = tuple(interceptors)
         self._init_state(options)
@@ -221,7 +221,9 @@ class Producer(Generic[K, V]):
         self._pool = BufferPool(options.buffer_bytes)
         self._buffers: dict[str, TopicBuffer] = {}
         self._keyed: dict[str, TopicBuffer] = {}
-        """The fast path for keyed records: the same as `_buffers`, or empty if records must be encoded."""
+        """The topic buffers in which the fast path looks up keyed records. It is `_buffers` itself, or empty
+        if the producer has serializers or interceptors.
+        """
         self._plain: dict[str, Batch] = {}
         """The fast path for records with only a value: the open batch of each topic."""
         self._open_transaction: object = None

@@ -76,7 +76,9 @@ class Sender:
         """Whether a batch has filled up since a send last yielded to the event loop."""
         self._closed = False
         self._next_epochs: dict[tuple[bytes, int], int] = {}
-        """The next epoch for each dropped queue, because a topic that seemed deleted may reappear."""
+        """The producer epoch with which to resume each (topic id, partition) whose queue was removed. It is
+        kept because a topic that seemed deleted may reappear.
+        """
         self.identity = ProducerIdentity(options.transactional_id)
         self._stuck = DelayWarning()
         self._sweeping = start_task(self._sweep(), name="streamkeep-producer-sweep")

@@ -35,7 +35,9 @@ class Verdict(Enum):
     NEW_EPOCH = auto()
     """The epoch was incremented, and the batches will be resent with sequences from 0."""
     RECORDS_MISSING = auto()
-    """Like NEW_EPOCH, but no batch was abandoned, so the broker has lost acknowledged records."""
+    """The epoch was incremented although the producer had not given up on any batch. The gap in the sequence
+    numbers therefore means that the broker has lost acknowledged records.
+    """
 
 
 class Sequencer:
@@ -60,7 +62,9 @@ class Sequencer:
         self.in_flight = 0
         """How many batches at the front of `pending` are in flight."""
         self.attempt = 0
-        """Responses to an earlier attempt are stale."""
+        """Rises whenever the batches in flight are to be resent. A response that carries an earlier number is
+        ignored.
+        """
         self._max_in_flight = max_in_flight
         self._next_sequence = 0
         self._recovering = False

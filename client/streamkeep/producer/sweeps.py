@@ -9,7 +9,9 @@ from streamkeep_common.seams.clock import Clock
 SWEEPS_PER_TIMEOUT = 50
 MAX_INTERVAL_S = 0.5
 STANDSTILL_S = 0.5
-"""Waking this late means that the process was stopped or blocked, and responses may be waiting unread."""
+"""If the periodic check for expired batches wakes this late, the process was suspended or blocked, and
+responses may be waiting unread.
+"""
 
 
 async def sweeps(clock: Clock, timeout_s: float) -> AsyncIterator[float]:

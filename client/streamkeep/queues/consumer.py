@@ -26,7 +26,7 @@ from streamkeep_common.tasks import start_task
 
 MAX_CONCURRENCY = 10_000
 FLUSH_S = 5.0
-"""How long `run` and `close` wait for their last outcomes to be stored."""
+"""How long `run` and `close` wait for the broker to store the outcomes of the last jobs."""
 
 
 class QueueConsumer(Generic[K, V]):
@@ -174,8 +174,9 @@ class QueueConsumer(Generic[K, V]):
         self._member.stop()
 
     async def close(self) -> None:
-        """Stop, wait for `run` to end, store the last outcomes and leave the queue. In a handler, call `stop`
-        instead: this call would wait for the handler itself."""
+        """Stop, wait for `run` to end, store the outcomes of the last jobs and leave the queue. In a handler,
+        call `stop` instead: this call would wait for the handler itself.
+        """
         await self._close(None)
 
     async def _close(self, error: BaseException | None) -> None:

@@ -51,7 +51,9 @@ class HandlerPool:
         self._handler: Callable[[Any], Any] = handler
         self._is_async = inspect.iscoroutinefunction(handler)
         self._free_slots = concurrency
-        """The slots that are not taken by a thread whose job has ended."""
+        """How many jobs can run at once: `concurrency`, minus the threads that are still running the handler
+        of a lost or timed-out job.
+        """
         self._tasks: dict[asyncio.Task[None], _Slot] = {}
         self._slots = [_Slot() for _ in range(concurrency)]
         self._is_cancelling = False

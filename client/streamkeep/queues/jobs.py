@@ -39,7 +39,9 @@ Verdict = Literal["acknowledged", "released"] | Retry | Reject
 """What a program wants to happen to a job."""
 
 Status = Literal["leased", "staged", "dying", "acknowledged", "dead", "released", "retried", "lost"]
-"""A staged job is part of a commit in progress. A dying one waits for its dead letter to be stored."""
+"""The state of a job on this worker. "staged" means that a transaction is committing the job's
+acknowledgement, and "dying" that its dead letter is being written.
+"""
 
 
 def statuses_after(verdict: Verdict) -> tuple[Status, ...]:
@@ -72,7 +74,9 @@ class Lease(NamedTuple):
 
     owner: Owner
     settlements: Settlements
-    """Those of the member id to which the jobs were leased."""
+    """Collects the outcomes of these jobs for the broker. It belongs to the member id under which the jobs
+    were leased.
+    """
     partition: int
     failures: int
     losses: int
@@ -95,7 +99,7 @@ class BaseJob(Record[K, V]):
         self._status: Status = "leased"
         self._is_interrupted = False
         self._verdict: Verdict = "acknowledged"
-        """What happens to the job if its handler returns before it is settled."""
+        """The outcome to report if the job's handler returns before an outcome has been reported."""
 
     @property
     def delivery_count(self) -> int:
@@ -166,9 +170,13 @@ class BaseJobs(TransactionJobs, Generic[J]):
         self._owner = owner
         self._jobs = jobs
         self._is_spent = False
-        """Whether the jobs were settled as a whole. A transaction would then commit without acknowledging."""
+        """Whether all these jobs were given an outcome at once, by a method such as `ack` or by a
+        transaction. A later transaction rejects them, because its commit would not acknowledge them.
+        """
         self._unconfirmed: set[J] = set()
-        """The jobs that were settled as a whole by a call that has not returned."""
+        """The jobs for which a method such as `ack` or `retry` has reported an outcome, but has not seen the
+        broker confirm it.
+        """
 
     def __len__(self) -> int:
         return len(self._jobs)
@@ -237,8 +245,8 @@ class BaseJobs(TransactionJobs, Generic[J]):
 class Jobs(BaseJobs[Job[K, V]]):
     """The jobs that one `take` returned: a sequence of `Job`, with their fields as columns.
 
-    The methods settle all jobs that have not been settled one by one. `Producer.transaction(jobs)`
-    acknowledges them when it commits, and retries them if it aborts.
+    `ack`, `retry`, `reject` and `release` apply to every job that has no outcome yet.
+    `Producer.transaction(jobs)` acknowledges them when it commits, and retries them if it aborts.
     """
 
     async def ack(self) -> None:

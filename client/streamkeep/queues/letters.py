@@ -26,7 +26,9 @@ Cause = Literal["rejected", "undecodable", "failures", "losses"]
 
 _ORIGIN = ("topic", "part", "offset")
 _LARGE_BYTES = MAX_BATCH_BYTES - 64 * KIB
-"""A record of this size may not fit into a batch with a letter's headers, unless it is compressed."""
+"""A record of this size may not fit into a batch once the dead-letter headers are added, unless it is
+compressed.
+"""
 
 
 class _Original(NamedTuple):

@@ -49,7 +49,8 @@ MAX_PREFETCH_BYTES = 32 * MIB
 UNSTARTED_S = 1.0
 """A job that has waited this long without starting is released, so that another member can take it."""
 FIRST_LEASE_S = 1.0
-"""How long `take` waits at least if the host did not know yet that the member wants more jobs."""
+"""The shortest timeout of a `take` that must first ask the broker for jobs, so that they have time to arrive.
+"""
 YIELD_S = 0.005
 """Handlers that never wait yield to the event loop this often, so that outcomes and heartbeats are sent."""
 MAINTENANCE_S = 0.25
@@ -102,9 +103,9 @@ class QueueMember:
         self._is_leaving = False
         self._expires_s = NEVER
         self._sent_capacity: int | None = None
-        """None until the first request on the current stream."""
+        """The job capacity last sent to the broker, or None before the stream's first request."""
         self._logs = (0, 0)
-        """The current second, and the number of messages in it."""
+        """The current second and the number of job warnings in it, for limiting the log rate."""
 
     # --- lifecycle ---
 
@@ -377,12 +378,12 @@ class QueueMember:
         return pack_ranges(ranges_of((job._lease.partition, job.offset) for job in staged))
 
     def unstage(self, jobs: Sequence[AnyJob], failure: BaseException | None) -> None:
-        """Settle the jobs of a transaction that has ended: they are acknowledged if it committed (`failure`
-        is None), and otherwise count as failed.
+        """Set the outcome of the jobs of a transaction that has ended. They are acknowledged if it committed
+        (`failure` is None), and otherwise count as failed.
 
         If the commit's outcome is unknown, the jobs are retried but never moved to the dead-letter topic. A
         retry is harmless, because the broker applies it only after the transaction's outcome. A dead letter
-        of a committed job could be redriven, which would repeat the job.
+        of a committed job could be redelivered later, which would repeat the job.
         """
         chance = self.client.rng.random()
         is_in_doubt = isinstance(failure, _UNKNOWN_OUTCOMES) or not isinstance(failure, Exception)
@@ -458,7 +459,11 @@ class QueueMember:
         task.add_done_callback(self._undecoded.pop)
 
     async def _accept_when_decodable(self, lease: Lease, placeholders: list[AnyJob]) -> None:
-        """Keep a lease until its schemas are fetched. `placeholders` are its jobs, held but undecoded."""
+        """Fetch the schemas that the leased records need, then decode the records and queue them as jobs.
+
+        `placeholders` are undecoded jobs that stand for the records meanwhile. They are handed back to the
+        queue if the worker stops or the registry rejects a request.
+        """
         schemas = self._decoder.schemas
         try:
             while placeholders[0] in self._held and not self.stopped.is_set():

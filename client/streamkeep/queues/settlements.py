@@ -21,11 +21,13 @@ class Settlements:
 
     def __init__(self) -> None:
         self.answered = 0
-        """The number of the last settlement that the host has stored."""
+        """The number of the last report of job outcomes (settlement) that the broker has stored."""
         self._last_sent = 0
         self._unanswered: deque[tuple[Settlement, float]] = deque()
         self._open: defaultdict[tuple[Outcome, int, int], list[int]] = defaultdict(list)
-        """The unsent offsets by outcome, partition and delay."""
+        """The offsets of the jobs whose outcomes have not been sent yet, keyed by outcome, partition and
+        retry delay.
+        """
         self._is_forced = False
 
     @property

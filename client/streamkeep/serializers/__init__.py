@@ -57,7 +57,9 @@ class FetchesSchemas(Protocol):
         """Return whether `decode` can handle these keys or values without calling the registry."""
 
     async def prepare(self, values: Iterable[bytes | None]) -> None:
-        """Work on fetching their schemas, and return soon. It is repeated until `can_decode` is true."""
+        """Start fetching the schemas of these keys or values, and wait briefly. Callers repeat this until
+        `can_decode` is true.
+        """
 
     async def prepare_to_encode(self) -> None:
         """Register or fetch the schema that `encode` writes with, unless that has been done."""

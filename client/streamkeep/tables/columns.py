@@ -25,7 +25,9 @@ from streamkeep_common.client_log import get_logger
 _logger = get_logger(__name__)
 
 MAX_INFERRED_FIELDS = 1_000
-"""Objects that are used as maps would otherwise add a column for each of their keys."""
+"""The most JSON fields that become inferred columns. Without a limit, objects that are used as maps would add
+a column for each of their keys.
+"""
 RECORD_COLUMNS = ("_partition", "_offset", "_timestamp", "_key", "_value", "_headers")
 TIMESTAMP = pa.timestamp("ms", "UTC")
 HEADERS = pa.list_(pa.struct({"name": pa.string(), "value": pa.binary()}))
@@ -45,7 +47,7 @@ class Field:
     type: str
     is_declared: bool
     is_unknown: bool = False
-    """The sample had only nulls, so the type text is a guess."""
+    """Whether the sample had only nulls in this field, in which case its type, "text", is a guess."""
 
     @property
     def arrow_type(self) -> pa.DataType:
@@ -175,7 +177,9 @@ def fitting_type(value: Any) -> str:
 
 
 def _kind(value: Any) -> str:
-    """Like `kind_of`, but tell apart the numbers that it takes for text."""
+    """Classify a JSON value for type inference, like `kind_of`. Where that returns "text", return "decimal"
+    for a number, and "non-finite" for NaN or an infinity.
+    """
     if (kind := kind_of(value)) != "text":
         return kind
     if type(value) in (int, Decimal):
@@ -188,10 +192,11 @@ def _scale(number: Decimal) -> int:
 
 
 def _inferred_type(kinds: set[str], scale: int) -> str:
-    """Return a sampled field's type. NaN and infinities are doubles among numbers, and otherwise text.
+    """Return the column type for a field whose sampled values were of these `kinds`. NaN and infinities count
+    as doubles if the field has other numbers, and otherwise as text.
 
-    Numbers that neither an integer nor a double holds get the widest decimal. If that is too narrow as well,
-    reading the field raises ColumnError.
+    Numbers that fit neither an integer nor a double get the widest decimal type. If that is too narrow as
+    well, reading the field raises ColumnError.
     """
     kinds = kinds - {"null"}
     if kinds <= {"non-finite"}:

@@ -34,7 +34,9 @@ OnError = Literal["raise", "null"]
 Batch = ConsumedBatch[Any, Any]
 
 TOMBSTONE = pa.field("\x1ftombstone", pa.bool_())
-"""A hidden column, which lets a query drop deleted keys without holding all values in memory."""
+"""A hidden column that says whether a record is a tombstone. It lets a query drop deleted keys without
+holding all values in memory.
+"""
 
 _NATIVE_TYPES = {"text": {str, NoneType}, "integer": {int, NoneType}, "boolean": {bool, NoneType}}
 _UNSUPPORTED_IN_STRUCTS = re.compile(r'["\\\x00-\x1f]')
@@ -102,7 +104,9 @@ class Decoder:
         fast = msgspec.json.Decoder(self._row, float_hook=Decimal)
         self._parse_fast: Callable[[bytes], Any] = fast.decode if has_fast_path else self._parse
         self._errors: dict[int, tuple[str, str, str]] = {}
-        """The field, reason and fitting type of each current record that does not fit, by row."""
+        """The rows of the current batches that do not fit their columns. Each maps to the field's name, the
+        reason, and a column type that would hold the value.
+        """
 
     def decode(self, batches: Sequence[Batch]) -> pa.RecordBatch:
         """Return one row for each record. Raises ColumnError, unless `on_error` is "null"."""

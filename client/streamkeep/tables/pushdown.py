@@ -19,7 +19,7 @@ from streamkeep.tables.columns import TIMESTAMP
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 
 POSITIONS = pa.schema({"_partition": pa.int32(), "_offset": pa.int64(), "_timestamp": TIMESTAMP})
-"""The columns whose conditions limit what is read."""
+"""The columns for which a query's filter can reduce the records that are fetched."""
 
 
 class Predicate:
@@ -75,7 +75,9 @@ class Predicate:
 
 
 Scan = Callable[[pa.Schema, Predicate | None], Iterator[pa.RecordBatch]]
-"""Reads some columns of at least those records that match a predicate."""
+"""A function that reads the given columns of the records that match a predicate. It may also return records
+that do not match.
+"""
 
 
 class PushdownDataset(ds.InMemoryDataset):  # type: ignore[misc]  # pyarrow has no type stubs

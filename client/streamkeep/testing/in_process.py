@@ -29,8 +29,10 @@ COORDINATOR_SETTINGS: Final = {
     "session_timeout_ms": "10000",
     "election_timeout_ms": "3000",
 }
-"""An in-memory connection breaks only when a server is killed, so no grace period is needed. Silence only
-means that the machine is busy, so timeouts are long. A new cluster's first election does not wait for one."""
+"""The coordinator settings of an in-process cluster. An in-memory connection breaks only when a server is
+killed, so no grace period is needed. Silence only means that the machine is busy, so timeouts are long. A new
+cluster's first election does not wait for a timeout.
+"""
 
 BROKER_SETTINGS: Final = {"min_free_bytes": "0"}
 

@@ -29,9 +29,11 @@ class Positions(NamedTuple):
     """Callbacks that return the program's progress in a partition."""
 
     delivered: Callable[[TopicPartition], int]
-    """The offset of the next record to return."""
+    """Returns the offset of the next record that the program will receive from a partition."""
     done: Callable[[TopicPartition], int]
-    """The same, but before the records that the program received last and may still be processing."""
+    """Returns the offset up to which the program has finished processing a partition. It excludes the records
+    that the program received last.
+    """
 
 
 class Scope(Enum):
@@ -40,9 +42,11 @@ class Scope(Enum):
     DELIVERED = auto()
     """Every record that the program has received."""
     PROCESSED = auto()
-    """The program has failed: what it received last is left out."""
+    """Every record except those that the program received last. Used after the program has failed."""
     BACKGROUND = auto()
-    """Like PROCESSED, but no caller awaits the outcome, so an offset in flight is not sent again."""
+    """The same records as PROCESSED, for an automatic commit. No caller awaits the outcome, so an offset that
+    is already in flight is not sent again.
+    """
 
 
 class CommitChannel(Protocol):
@@ -104,14 +108,20 @@ class GroupCommits:
 
     def __init__(self, channel: CommitChannel, fetcher: Fetcher, positions: Positions, clock: Clock) -> None:
         self.loss: StreamkeepError | None = None
-        """The reason why the records processed since the last read can no longer be committed."""
+        """The error that `commit()` raises because partitions were reassigned while they had uncommitted
+        records, or None.
+        """
         self.uncommitted = Uncommitted()
         self.is_transactional = False
         """Whether transactions commit this consumer's offsets."""
         self.is_failing = False
-        """The consumer is leaving its group, and the program seems to have failed on its last records."""
+        """Whether the consumer is leaving its group after the program seems to have failed on its last
+        records.
+        """
         self.is_unconfirmed = False
-        """The consumer is leaving its group without evidence that the last records were processed."""
+        """Whether the consumer is leaving its group without evidence that the program processed its last
+        records.
+        """
         self._is_postponed = False
         self._channel = channel
         self._clock = clock
@@ -119,7 +129,9 @@ class GroupCommits:
         self._positions = positions
         self._progress = CommitProgress()
         self._provisional: set[TopicPartition] = set()
-        """Partitions whose offset only records the group's start. A commit replaces it."""
+        """The partitions whose committed offset was stored only to fix where the group starts. The program's
+        next commit replaces that offset, even if the position has not moved.
+        """
 
     def begin(self, topic_partition: TopicPartition, committed: CommittedOffset | None) -> None:
         """Start tracking a partition from its committed offset, if it has one."""

@@ -1,9 +1,9 @@
 """Tracks a group member's partitions: which may be read, which the program is processing, and which must be
 released. Pure.
 
-The program learns of changes through notices, which are delivered between two records and never while it is
-processing one. A partition is read only after its ASSIGNED notice, and released only after its REVOKED
-notice, so that the program can commit.
+The program learns of assignment changes through notices (calls of its rebalance hooks), which are delivered
+between two records and never while it is processing one. A partition is read only after its ASSIGNED notice,
+and released only after its REVOKED notice, so that the program can commit.
 """
 
 from __future__ import annotations
@@ -50,10 +50,12 @@ class Holdings:
         self._lost: dict[TopicPartition, None] = {}
         """Lost partitions of which the program has not been notified."""
         self._known: dict[TopicPartition, None] = {}
-        """The assignment as the program knows it. Notices report the differences from the real one."""
+        """The partitions that the program has been told it owns. Its rebalance hooks are called for the
+        differences between these and the actual assignment.
+        """
         self._current_notice: Notice | None = None
         self._next: Notice | None = None
-        """The next notice to deliver."""
+        """The next assignment change to report to the program's rebalance hooks."""
 
     # --- changes from the group ---
 

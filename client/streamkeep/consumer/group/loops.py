@@ -25,11 +25,17 @@ T = TypeVar("T")
 
 _LOOP_HEADS = ("FOR_ITER", "GET_ANEXT")
 _LOOP_EXITS = ("POP_TOP", "POP_ITER")
-"""`break` and `return` discard the iterator with one of these. Neither can raise."""
+"""The bytecode instructions with which `break` and `return` discard a loop's iterator. Neither instruction
+can raise.
+"""
 _OUTSIDE_THE_BODY = ("YIELD_VALUE", "END_ASYNC_FOR")
-"""The generator that contains the loop was closed, or the read itself raised."""
+"""If an iterator is released at one of these bytecode instructions, the loop's body did not raise. Either the
+generator that contains the loop was closed, or the read itself raised.
+"""
 _FILLERS = ("CACHE", "EXTENDED_ARG", "NOP", "SWAP", "LOAD_CONST", "STORE_", "DELETE_")
-"""These may separate the instructions of interest, for example to unbind the name in `except ... as name`."""
+"""Prefixes of the bytecode instructions that are skipped when a loop is analyzed, such as those that unbind
+the name in `except ... as name`.
+"""
 
 _logger = get_logger(__name__)
 

@@ -79,9 +79,9 @@ class GroupReading:
         self.commits = GroupCommits(self._session, fetcher, positions, client.clock)
         self._starting: dict[TopicPartition, AssignedPartition] = {}
         self._unsaved: set[PartitionReader] = set()
-        """Readers that are withheld until their start offset is committed."""
+        """The partition readers that may not return records until their start offsets have been committed."""
         self._is_joining = True
-        """True until a read has waited for the first partitions after joining."""
+        """True from joining the group until a read has waited for the member's first assignment."""
         self._finished: dict[TopicPartition, None] = {}
         """Revoked partitions whose final commit has been sent."""
         self._tasks: set[asyncio.Task[None]] = set()

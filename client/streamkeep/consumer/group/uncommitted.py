@@ -36,16 +36,23 @@ class Uncommitted:
 
     def __init__(self) -> None:
         self.conflict: StreamkeepError | None = None
-        """Why some of the records can never be committed by this consumer."""
+        """The error that a transaction must fail with because some uncommitted records belong to a reassigned
+        partition or were not processed. None if the records can be committed.
+        """
         self.is_rewound = False
-        """An abort rewound the consumer, and the program has not read since."""
+        """Whether an abort has moved the consumer back to its first uncommitted records, and the program has
+        not read since.
+        """
         self.is_in_doubt = False
-        """A transaction may or may not have committed the records."""
+        """Whether a transaction that included these records sent its commit but did not learn the outcome."""
         self.is_stranded = False
-        """The records' transaction could not begin. They are read again unless the program begins another."""
+        """Whether the transaction that was to process these records failed to begin. The records are read
+        again unless the program first begins another transaction.
+        """
         self.missed: StreamkeepError | None = None
-        """Set if an abort could not rewind the consumer: the next transaction must abort too, and rewind
-        it."""
+        """Set if a transaction aborted without moving the consumer back to its uncommitted records. The next
+        transaction must then abort with this error, and move the consumer back.
+        """
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
 

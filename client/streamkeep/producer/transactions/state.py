@@ -33,7 +33,9 @@ if TYPE_CHECKING:
 
 ABORT_TIMEOUT_S = 5.0
 INTERRUPTED_ABORT_TIMEOUT_S = 1.0
-"""An abort that has not reached the host by then is left to the next transaction, or to the timeout."""
+"""How long to wait for an abort after a cancellation or Ctrl-C. If the abort has not reached the transaction
+coordinator by then, the next transaction sends it, or the transaction times out.
+"""
 
 _logger = get_logger(__name__)
 

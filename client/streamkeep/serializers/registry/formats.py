@@ -22,10 +22,14 @@ from streamkeep.serializers import JSON
 from streamkeep.serializers.protobuf import ProtobufSerializer
 
 MAX_NESTING = 100
-"""The most message indexes that a Protobuf record may start with."""
+"""The deepest nesting of Protobuf message types that is accepted. A record starts with one index for each
+level, which together identify its message type.
+"""
 
 BUILT_IN_FILE = re.compile(r"(google/(protobuf|type)|confluent)/.*")
-"""The Protobuf imports that registries know without a reference."""
+"""Matches the Protobuf imports that schema registries have built in, so that a schema need not list them as
+references.
+"""
 _GOOGLE_FILE = re.compile(r"(google/(?:protobuf|type)/[a-z_]+)\.proto")
 
 
@@ -95,7 +99,9 @@ class JsonFormat:
 
 
 class MessageFormat:
-    """Protobuf messages of one generated class, preceded by the position of the class in its file."""
+    """Encodes and decodes Protobuf messages of one generated class. Each message is preceded by the indexes
+    that locate its type in the .proto file.
+    """
 
     def __init__(self, message_class: type[Message]) -> None:
         self._serializer = ProtobufSerializer(message_class)

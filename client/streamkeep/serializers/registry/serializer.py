@@ -36,14 +36,18 @@ MAX_LOOKUPS: Final = 16
 MAX_IMPORTS: Final = 200
 MAX_MISSING_IDS: Final = 100_000
 MISSING_ID_S: Final = 60.0
-"""How long an id that the registry does not know is not requested again."""
+"""After the registry has reported a schema id as unknown, that id is not requested again for this long."""
 RECHECK_S: Final = 0.25
-"""The wait before a missing id is requested once more, because a registry's replica may lag."""
+"""The delay before a schema id that was not found is requested a second time, in case the registry's replica
+was lagging.
+"""
 PREPARE_WAIT_S: Final = 0.5
 POLL_S: Final = 0.01
 
 _WRITER: Final = 0
-"""The key of the lookup that finds the schema to write with. No schema has this id."""
+"""Pending registry calls are keyed by schema id. This key, which is no schema's id, stands for the call that
+finds the schema to encode with.
+"""
 _to_json = msgspec.json.Encoder(decimal_format="number").encode
 
 
@@ -156,7 +160,9 @@ class RegistrySerializer:
             await self._look_up({_WRITER: self._load_writer})
 
     async def _look_up(self, work: Mapping[int, Callable[[], object]]) -> None:
-        """Run each function on a thread unless it is running, wait briefly, and raise the first failure."""
+        """Run each registry call in `work` on its own thread, unless a call with the same key is already
+        running. Wait briefly for the calls, and raise the error of one that has failed.
+        """
         with self._lookups_lock:
             for key in work.keys() - self._lookups.keys():
                 self._lookups[key] = _Lookup(work[key])
@@ -188,7 +194,7 @@ class RegistrySerializer:
         return since_s is not None and self._now_s() - since_s < within_s
 
     def _load_decoder(self, schema_id: int) -> None:
-        """Fetch a schema and cache its decoder, or note that the registry does not have it."""
+        """Fetch a schema and cache its decoder, or record that the registry does not have the schema."""
         fetch = partial(self._client.by_id, schema_id)
         for wait_s in (0, RECHECK_S):
             time.sleep(wait_s)
@@ -313,9 +319,10 @@ def _schema_id(data: bytes) -> int:
 
 
 def _readable(fetch: Callable[..., Schema]) -> Schema:
-    """Fetch a schema, and fetch it again as a file descriptor if it is the text of a .proto file.
+    """Fetch a schema in a form that can be used for decoding. If the registry returns the text of a .proto
+    file, fetch the schema again as a file descriptor.
 
-    The descriptor is not requested at once, because Apicurio Registry then fails for a schema that was
+    The descriptor is not requested first, because Apicurio Registry fails that request for a schema that was
     registered as a descriptor.
     """
     schema = fetch()
