@@ -1,4 +1,6 @@
-"""The client of MirrorAppend, which stores frames in mirror partitions under their original offsets."""
+"""The client of the MirrorAppend stream, which stores frames (batches in their on-disk form) in mirror
+partitions under their original offsets.
+"""
 
 from __future__ import annotations
 
@@ -14,13 +16,15 @@ from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.mirroring_pb2 import MirrorAppendRequest, MirrorAppendResponse, MirrorResult
 
 MAX_SKIP = 2**32
-"""The most offsets that one push may skip."""
+"""The most offsets that one request to the mirror's leader may skip."""
 
 _Stream = SharedStream[MirrorAppendRequest, MirrorAppendResponse]
 
 
 class MirrorAppends:
-    """Opens appenders to a cluster's mirror partitions. They share one stream to each broker."""
+    """Opens an `Appender` for each mirror partition to be written in a cluster. The appenders share one
+    stream to each broker.
+    """
 
     def __init__(self, client: Client) -> None:
         self._pool = StreamPool(client, MIRROR_APPEND, self._on_response, streams_per_broker=1)
@@ -33,8 +37,9 @@ class MirrorAppends:
         *,
         wake: Callable[[], None] = lambda: None,
     ) -> Appender:
-        """Become the partition's only writer, and return once its log end is known. `wake` is called after
-        every result and after a failure. The call is not retried."""
+        """Open an appender, which replaces any other writer of the partition, and return it once the log end
+        offset is known. `wake` is called after every response and after a failure. The call is not retried.
+        """
         appender = Appender(topic_partition, wake)
         stream = await self._pool.subscribe(appender, topic_id)
         stream.request().start.add(
@@ -68,9 +73,10 @@ class MirrorAppends:
 
 
 class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
-    """Pushes to one mirror partition without waiting for the results of earlier pushes. Close it after use.
+    """Sends appends and other changes ("pushes") to one mirror partition's leader, without waiting for the
+    responses to earlier ones. Close it after use.
 
-    After any error, the appender is useless: open a new one, and continue at its `end_offset`.
+    After any error, the appender cannot be used again: open a new one, and continue at its `end_offset`.
     """
 
     def __init__(self, topic_partition: TopicPartition, wake: Callable[[], None]) -> None:
@@ -82,24 +88,25 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
 
         super().__init__(topic_partition, wake_both)
         self.end_offset = 0
-        """The log end offset after all pushes so far."""
+        """The log end offset that the partition will have once everything sent so far is stored."""
         self.stored = MirrorResult()
-        """The latest result."""
+        """The leader's latest response, which has the partition's offsets and leader epoch."""
         self._unanswered: deque[Callable[[], None] | None] = deque([None])  # The start has a result too.
 
     @property
     def is_idle(self) -> bool:
-        """Whether every push has been stored."""
+        """Whether the leader has stored everything that was sent."""
         return not self._unanswered
 
     def append(self, frames: bytes, next_offset: int, on_stored: Callable[[], None] | None = None) -> None:
-        """Push frames that cover the offsets from `end_offset` to `next_offset` - 1."""
+        """Send batches that cover the offsets from `end_offset` to `next_offset` - 1."""
         self._push(on_stored, len(frames), frames=frames)
         self.end_offset = next_offset
 
     def skip_to(self, offset: int, *, abort_open_transactions: bool = False) -> None:
-        """Fill the log with empty frames up to `offset`, if it ends earlier. Abort markers for the open
-        transactions, if they are asked for, take the first of those offsets."""
+        """Fill the log with empty batches up to `offset`, if it ends earlier. With `abort_open_transactions`,
+        the first of those offsets hold an abort marker for each open transaction.
+        """
         while self.end_offset < offset:
             step = min(offset, self.end_offset + MAX_SKIP)
             self._push(skip_to_offset=step, abort_open_transactions=abort_open_transactions)
@@ -124,14 +131,14 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
         self.end_offset = (await self.flush()).end_offset
 
     async def flush(self) -> MirrorResult:
-        """Wait until every push has been stored, and return the latest result."""
+        """Wait until the leader has stored everything that was sent, and return its latest response."""
         while self._unanswered:
             self.check()
             await self._news.wait()
         return self.stored
 
     def receive(self, result: MirrorResult) -> None:
-        """Handle the successful result of the oldest unanswered push."""
+        """Handle the leader's successful response to the oldest unanswered request."""
         self.stored.CopyFrom(result)
         if self._unanswered and (on_stored := self._unanswered.popleft()) is not None:
             on_stored()

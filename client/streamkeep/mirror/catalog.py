@@ -13,7 +13,9 @@ from streamkeep_common.methods import GET_METADATA
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest, TopicInfo, TopicListing
 
 MAX_AGE_S = 3.0
-"""Descriptions are fetched this often regardless, because they may have come from a lagging coordinator."""
+"""The longest time for which topic descriptions are cached. They are fetched again even if the metadata seems
+unchanged, because they may have come from a lagging coordinator.
+"""
 
 
 class Topics(NamedTuple):
@@ -24,7 +26,7 @@ class Topics(NamedTuple):
 
 
 class Catalog:
-    """Describes the topics for which `selects` is true."""
+    """Caches the descriptions of the topics for which `selects` is true."""
 
     def __init__(self, client: Client, selects: Callable[[TopicListing], bool]) -> None:
         self._client = client
@@ -51,7 +53,7 @@ class Catalog:
 
 
 async def describe_topics(client: Client, selects: Callable[[TopicListing], bool]) -> dict[str, TopicInfo]:
-    """Describe the topics for which `selects` is true, other than the cluster's own, sorted by name."""
+    """Describe the non-internal topics for which `selects` is true, sorted by name."""
     admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
     names = [each.name for each in await admin.list_topics() if not each.internal and selects(each)]
     topics = {}

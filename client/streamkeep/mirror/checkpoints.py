@@ -1,7 +1,8 @@
-"""Decides how a mirror partition follows its source, from the partition's checkpoint. Pure.
+"""Pure functions over a mirror partition's checkpoint, the state from which a link resumes copying.
 
-A checkpoint (MirrorCheckpoint in mirror_state.proto) has the source's leader epochs, which the mirror's own
-frames have lost. Functions return a new checkpoint rather than change the one that they are given.
+A checkpoint (MirrorCheckpoint in mirror_state.proto) records where each of the source's leader epochs begins,
+because the copied batches carry the destination's epochs instead. It also records any pending truncation
+("cut"). Functions return a new checkpoint rather than change the one that they are given.
 """
 
 from __future__ import annotations
@@ -17,7 +18,9 @@ from streamkeep_proto.v1.mirror_state_pb2 import CopyStart, EpochSeed, MirrorChe
 
 MAX_EPOCHS = 100
 MAX_ERROR_BYTES = 500
-"""These two limits keep a checkpoint within the 4,096 bytes of an offset's metadata."""
+"""The longest error text in a checkpoint. Together with MAX_EPOCHS, this keeps a checkpoint within the 4,096
+bytes of an offset's metadata.
+"""
 
 UNKNOWN_EPOCH = 0
 
@@ -42,12 +45,16 @@ def epoch_at(checkpoint: MirrorCheckpoint, offset: int) -> int:
 
 
 def has_records(checkpoint: MirrorCheckpoint) -> bool:
-    """Return whether any frames have been copied, as opposed to offsets skipped."""
+    """Return whether any of the source's batches have been copied. Offsets that were only skipped do not
+    count.
+    """
     return any(each.epoch != UNKNOWN_EPOCH for each in checkpoint.epochs)
 
 
 def seeded(checkpoint: MirrorCheckpoint, seed: EpochSeed, partition: int) -> MirrorCheckpoint:
-    """Return the checkpoint, or a new one from the seed if the topic has become a mirror again since."""
+    """Return the checkpoint to continue from. If a switchover or a failback has made the topic a mirror since
+    `checkpoint` was written, return a new one with the source epoch that the operation stored in `seed`.
+    """
     if seed.mirror_version <= checkpoint.seed_version:
         return checkpoint
     epochs = seed.partitions[partition : partition + 1]
@@ -55,7 +62,9 @@ def seeded(checkpoint: MirrorCheckpoint, seed: EpochSeed, partition: int) -> Mir
 
 
 def ending_at(checkpoint: MirrorCheckpoint, end_offset: int) -> MirrorCheckpoint:
-    """Drop the epochs that begin at or after the mirror's end, since their frames were never appended."""
+    """Return the checkpoint without the source epochs that begin at or after `end_offset`, the mirror's log
+    end. Their batches were never appended.
+    """
     return with_epochs(checkpoint, (each for each in checkpoint.epochs if each.start_offset < end_offset))
 
 
@@ -77,10 +86,11 @@ def with_error(checkpoint: MirrorCheckpoint, error: str) -> MirrorCheckpoint:
 def before_append(
     checkpoint: MirrorCheckpoint, chunk: Chunk, end_offset: int, *, compacted_end: int, start: CopyStart
 ) -> MirrorCheckpoint:
-    """Return the checkpoint to commit before the chunk is appended to a mirror that ends at `end_offset`.
+    """Return the checkpoint to commit before `chunk` is appended to a mirror that ends at `end_offset`. It
+    records the chunk's source epoch and any gap before the chunk.
 
-    `compacted_end` is how far the source was compacted after the chunk was fetched, and `start` describes the
-    source before the fetch began. If nothing changes, the result is the same object.
+    `compacted_end` is the offset up to which the source was compacted after the chunk was fetched. `start` is
+    the source's state before the fetch began. If nothing changes, the result is the same object.
     """
     epochs = []
     if chunk.base_offset > end_offset:
@@ -104,12 +114,13 @@ def before_append(
 def may_have_missed_tombstones(
     checkpoint: MirrorCheckpoint, now: CopyStart, retention_ms: int, *, lag_ms: int | None
 ) -> bool:
-    """Return whether the mirror may hold a record whose tombstone or marker the source has since dropped.
+    """Return whether the mirror may hold a record whose tombstone or transaction marker the source has
+    dropped before it was copied.
 
-    Call this when a fetched frame lacks tombstones, with the current state of the source. A replica drops a
-    tombstone `retention_ms` after it has removed the records that the tombstone deletes. A mirror is therefore
-    safe if it lags less than that (`lag_ms` is the age of its stored point). It is also safe if it was copied
-    from one leader, either in less than that time or while compaction did not advance.
+    Call this when a fetched batch reports dropped tombstones; `now` is the source's current state. A replica
+    drops a tombstone `retention_ms` after it has removed the records that the tombstone deletes. A mirror is
+    therefore safe if `lag_ms`, the age of its latest restore point, is less than that. It is also safe if it
+    was copied from one leader, either in less than that time or while compaction did not advance.
     """
     if not has_records(checkpoint) or (lag_ms is not None and 0 <= lag_ms < retention_ms):
         return False
@@ -123,15 +134,17 @@ def may_have_missed_tombstones(
 def common_end(checkpoint: MirrorCheckpoint, end_offset: int, source_epoch: int, source_end: int) -> int:
     """Return the offset at which a mirror that ends at `end_offset` may first differ from its source.
 
-    `source_epoch` is the source's greatest epoch up to that of the mirror's last record, and `source_end` is
-    where it ends in the source's log. The logs may differ even earlier; the next fetch then detects that.
+    `source_epoch` and `source_end` are the source's answer for the leader epoch of the mirror's last record,
+    as in Kafka's OffsetForLeaderEpoch. The logs may differ even earlier; the next fetch then detects that.
     """
     later = [each.start_offset for each in checkpoint.epochs if each.epoch > source_epoch]
     return min(end_offset, source_end, *(later if source_epoch != UNKNOWN_EPOCH else ()))
 
 
 def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
-    """Return the checkpoint that announces a cut. A cut that only jumps over a gap is not counted."""
+    """Return the checkpoint with `cut` as its pending truncation, and with its count of truncations raised.
+    Restarting the log after a gap in the source's offsets is not counted.
+    """
     changed = _copy(checkpoint)
     changed.pending_cut.CopyFrom(cut)
     changed.cuts += not (cut.kind == CUT_RESTART and cut.offset > 0)
@@ -139,15 +152,16 @@ def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
 
 
 def is_applied(cut: MirrorCut, mirror: MirrorRecord) -> bool:
-    """Return whether the mirror topic has a cut of the same partition that was made after `cut` was
-    announced."""
+    """Return whether the pending truncation `cut` has been carried out: the topic's metadata has a truncation
+    of the same partition with a later leader epoch.
+    """
     return any(
         each.partition == cut.partition and each.leader_epoch > cut.leader_epoch for each in mirror.cuts
     )
 
 
 def after_cut(checkpoint: MirrorCheckpoint, end_offset: int, *, is_empty: bool) -> MirrorCheckpoint:
-    """Return the checkpoint once its pending cut has left the mirror with this end offset."""
+    """Return the checkpoint once its pending truncation is done and the mirror ends at `end_offset`."""
     is_restart = is_empty or checkpoint.pending_cut.kind == CUT_RESTART
     changed = with_epochs(checkpoint, ()) if is_restart else ending_at(checkpoint, end_offset)
     changed.ClearField("pending_cut")

@@ -20,13 +20,17 @@ from streamkeep_common.records import Codec
 from streamkeep_common.text_files import text_of
 
 STATE_PREFIX: Final = "__mirror."
-"""Followed by a link's name, this names the link's state topic, consumer group and transactional id."""
+"""The prefix that, followed by a link's name, names the link's state topic, consumer group and transactional
+id.
+"""
 
 DIVERGED_SUFFIX: Final = ".diverged"
-"""Appended to a topic's name, this names the topic that keeps the records that were cut from its log."""
+"""The suffix of the topic that keeps the records that were truncated from another topic's log."""
 
 DRILL_PREFIX: Final = "__drill."
-"""The prefix of a drill's scratch topics and groups. Wildcards do not match them."""
+"""The prefix of the temporary topics and groups of a failover drill. Wildcards in a link file do not match
+them.
+"""
 
 KAFKA_SCHEME: Final = "kafka://"
 
@@ -139,13 +143,16 @@ class LinkConfig:
         return replace(self, source=self.destination, destination=self.source)
 
     def selects_topic(self, topic: str) -> bool:
-        """Return whether the link copies this topic. Links' state topics and `.diverged` topics belong to one
-        cluster, and are never copied."""
+        """Return whether the link copies this topic. The state topics of links, and the `.diverged` topics
+        that keep truncated records, are never copied.
+        """
         is_local = topic.startswith(STATE_PREFIX) or topic.endswith(DIVERGED_SUFFIX)
         return not is_local and _matches(topic, self.topics) and not _matches(topic, self.exclude_topics)
 
     def selects_group(self, group: str) -> bool:
-        """Return whether the link copies this group's offsets. Links' own groups are never copied."""
+        """Return whether the link copies this group's offsets. The groups that link processes form are never
+        copied.
+        """
         is_local = group.startswith(STATE_PREFIX)
         return not is_local and _matches(group, self.groups) and not _matches(group, self.exclude_groups)
 

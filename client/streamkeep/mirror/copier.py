@@ -1,8 +1,10 @@
 """Copies one partition from a mirror link's source to its mirror.
 
-Each attempt subscribes to the mirror, reads the partition's checkpoint and fetches from the mirror's log end.
-Any failure ends the attempt and discards what it has fetched. An attempt commits its checkpoint before it
-appends or cuts, so a process that has lost the partition to another one changes nothing.
+Each attempt opens the mirror partition for writing, reads its checkpoint (the copy's state, stored with the
+link's committed offset), and fetches from the source at the mirror's log end offset. Any failure ends the
+attempt and discards what it has fetched. An attempt commits its checkpoint before it appends or truncates
+("cuts"). That commit fails in a process that has lost the partition to another one, so such a process changes
+nothing.
 """
 
 from __future__ import annotations
@@ -44,10 +46,14 @@ REPORT_S = 1.0
 """How often the mirror's leader is told the link's lag."""
 
 COMMIT_S = 5.0
-"""How often the committed offset catches up, so that the link's group does not appear to lag."""
+"""How often the link commits a partition's offset while it is copying, so that the link's consumer group does
+not appear to lag.
+"""
 
 MAX_GAP = 2**30
-"""A larger gap is not filled with empty frames. The mirror's log begins again after it instead."""
+"""The largest gap in the source's offsets that is filled with empty batches. At a larger gap, the mirror's
+log is discarded and restarts after the gap.
+"""
 
 _RETRY = RetryPolicy(first_wait_ms=50, max_wait_ms=1_000)
 
@@ -58,7 +64,9 @@ Commit = Callable[[CommittedOffset], Awaitable[None]]
 
 
 class _CutAnnounced(Exception):  # noqa: N818 - this is control flow, not an error
-    """Ends an attempt that has announced or made a cut. The next attempt finishes the cut."""
+    """Raised to end a copy attempt that has decided on or made a truncation of the mirror. The next attempt
+    completes the truncation.
+    """
 
 
 class Copier:
@@ -97,7 +105,9 @@ class Copier:
             await clock.sleep(max(rest_s, self._backoff.next_wait_s()))
 
     def on_progress(self) -> None:
-        """Record that copying works."""
+        """Record that copying is working, so that earlier failures no longer count towards reporting the
+        partition as stopped.
+        """
         self._backoff.reset()
         self._failing_since_s = None
 
@@ -120,7 +130,9 @@ class Copier:
                 self._end_offset = appender.stored.end_offset
 
     async def _on_failure(self, mirror: TopicInfo, error: StreamkeepError) -> bool:
-        """Put the error into the checkpoint if copying has failed for a while, and return whether it has."""
+        """Handle a failed copy attempt. Once copying has been failing for STOPPED_AFTER_S, store the error in
+        the checkpoint, where the link's status finds it, and return True.
+        """
         _logger.debug("copying %s failed: %s", self.topic_partition, error)
         now_s = self.destination.client.clock.monotonic()
         if self._failing_since_s is None:
@@ -139,7 +151,7 @@ class Copier:
 
 
 class _Attempt:
-    """Copies a partition for as long as one subscription to its mirror lasts."""
+    """One attempt to copy a partition. It lasts until an error occurs or the mirror must be truncated."""
 
     def __init__(
         self, copier: Copier, mirror: TopicInfo, appender: Appender, checkpoint: MirrorCheckpoint
@@ -163,7 +175,7 @@ class _Attempt:
         self._reported_point: StoredPoint | None = None
 
     async def run(self) -> None:
-        """Copy until an error or a cut ends the attempt."""
+        """Copy until an error or a truncation of the mirror ends the attempt."""
         await self._resume()
         offset = self._appender.end_offset
         while True:
@@ -179,7 +191,9 @@ class _Attempt:
     # --- where to begin ---
 
     async def _resume(self) -> None:
-        """Bring the checkpoint into agreement with the mirror's log."""
+        """Reconcile the checkpoint with the mirror's log before copying: complete any pending truncation, and
+        drop the source epochs whose batches were never appended.
+        """
         start, end = self._appender.stored.log_start_offset, self._appender.end_offset
         if self._checkpoint.HasField("pending_cut"):
             await self._finish_cut(is_empty=start == end)
@@ -188,7 +202,12 @@ class _Attempt:
             await self._return_to_point()
 
     async def _return_to_point(self) -> None:
-        """Cut a mirror whose source epochs have expired back to the stored point, whose epoch is known."""
+        """Recover from a checkpoint that has lost the source's leader epochs, as when the link's committed
+        offsets expire.
+
+        The mirror is truncated to the stored restore point, whose epoch is known. Without a usable restore
+        point, the partition is copied again from its start.
+        """
         stored = self._destination.state.point_of(self._mirror)
         point = point_of_partition(stored, self._mirror, self._topic_partition.partition)
         if point is None or not 0 < point.end_offset <= self._appender.end_offset:
@@ -225,7 +244,9 @@ class _Attempt:
         await self._announce_cut(offset, CUT_DIVERGED)
 
     async def _announce_cut(self, offset: int, kind: CutKind.ValueType) -> None:
-        """Commit the decision to cut, and end the attempt."""
+        """Commit a checkpoint that records the decision to truncate the mirror at `offset`, and end the
+        attempt. The next attempt carries out the truncation.
+        """
         cut = MirrorCut(
             partition=self._topic_partition.partition,
             offset=offset,
@@ -306,7 +327,9 @@ class _Attempt:
             await self._announce_cut(0, CUT_RESTART)
 
     async def _prepare_for(self, chunk: Chunk, compacted_end: int) -> None:
-        """Commit the chunk's epoch, and fill the gap between the mirror's end and the chunk."""
+        """Prepare to append a chunk: commit its source epoch in the checkpoint, and fill any gap between the
+        mirror's log end and the chunk.
+        """
         before, end = self._checkpoint, self._appender.end_offset
         checkpoint = checkpoints.before_append(
             before, chunk, end, compacted_end=compacted_end, start=self._copy_start
@@ -334,7 +357,9 @@ class _Attempt:
         self._has_worked = True
 
     def _report(self) -> None:
-        """Tell the mirror's leader the log start, compaction limit and age of the stored point."""
+        """Send the mirror's leader the link's lag, and the offsets below which it may delete and compact
+        records. These values come from the stored restore point.
+        """
         now_s, stored = self._clock.monotonic(), self._destination.state.point_of(self._mirror)
         is_due = stored is not self._reported_point or now_s >= self._reported_s + REPORT_S
         if self._is_reporting or not is_due:

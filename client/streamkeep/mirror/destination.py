@@ -17,9 +17,10 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 
 
 class Destination:
-    """The destination cluster as of the last `refresh`.
+    """The destination cluster's topics and the link's stored state, as of the last `refresh`.
 
-    `state` is always read after `topics`, so it has the seed of every topic that has become a mirror.
+    `state` is always read after `topics`. It therefore has the source epochs that a switchover or a failback
+    stores just before it makes a topic a mirror.
     """
 
     def __init__(self, client: Client, config: LinkConfig) -> None:

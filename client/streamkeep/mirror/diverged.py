@@ -1,7 +1,8 @@
-"""Saves the committed records that a cut will remove from a partition, in the topic `<topic>.diverged`.
+"""Saves the committed records that a truncation will remove from a partition, in the topic
+`<topic>.diverged`.
 
-A *cut* truncates a partition at an offset, and the *tail* is what it removes. Besides the tail's own records,
-a cut loses the earlier records of any transaction whose commit marker is in the tail.
+A *cut* is a truncation at an offset, and the *tail* is what it removes. Besides the tail's own records, a cut
+loses the earlier records of any transaction whose commit marker is in the tail.
 """
 
 from __future__ import annotations
@@ -40,13 +41,15 @@ _SETTINGS: Final = {
     "max_batch_bytes": str(MAX_BATCH_BYTES),
 }
 _FIRST_LOOK_BACK: Final = 1_024
-"""How many offsets before a cut are searched first for the beginning of a transaction."""
+"""How many offsets before a truncation point are searched at first for the beginning of a transaction."""
 _READ_BUDGET_BYTES: Final = 32 * MIB
 _UNACKNOWLEDGED_RECORDS: Final = 10_000
 
 
 def diverged_topic(topic: str) -> str:
-    """Return the name of the topic that keeps the records cut from `topic`. A very long name is shortened."""
+    """Return the name of the topic that keeps the records truncated from `topic`. A very long name is
+    shortened.
+    """
     room = MAX_TOPIC_NAME - len(DIVERGED_SUFFIX)
     if len(topic) > room:
         topic = f"{topic[: room - 9]}-{murmur2(topic.encode()) & 0xFFFFFFFF:08x}"
@@ -108,9 +111,9 @@ class _Open(NamedTuple):
 
 
 class Tail:
-    """Finds the committed records that a cut at `offset` loses. Pure.
+    """Finds the committed records that are lost if a partition is truncated at `offset`. Pure.
 
-    Pass the partition's batches to `add` in order, from an offset at or before the cut to the log end. If
+    Pass the partition's batches to `add` in order, from `offset` or earlier to the log end. If
     `lacks_beginning` is then true, a transaction may have begun before the first batch, and the search must
     be repeated from an earlier offset.
     """
@@ -118,14 +121,16 @@ class Tail:
     def __init__(self, offset: int) -> None:
         self.offset = offset
         self.first_offset = offset
-        """No lost record has a lower offset."""
+        """A lower bound on the offsets of the records that the truncation loses."""
         self.records = 0
-        """The number of committed records that the cut loses."""
+        """The number of committed records that the truncation loses."""
         self.lacks_beginning = False
         self._open: dict[int, _Open] = {}
         self._ended: set[int] = set()
         self._committed: dict[int, list[int]] = {}
-        """For each producer, the first offset and marker offset of each transaction committed in the tail."""
+        """For each producer, the first offset and the marker's offset of each transaction whose commit marker
+        the truncation removes.
+        """
 
     def add(self, batch: FrameHeader, frame: bytes) -> None:
         producer_id = batch.producer_id
@@ -141,7 +146,9 @@ class Tail:
             self.records += sum(each >= self.offset for each in decode_frame(frame).offsets)
 
     def first_lost_offset(self, batch: FrameHeader) -> int:
-        """Return the offset from which the batch's records are committed and lost, or its end if none is."""
+        """Return the offset from which the batch's records count as committed records that the truncation
+        loses. If none does, the result is at or beyond the batch's end.
+        """
         if not batch.attributes & TRANSACTIONAL:
             return self.offset
         # One producer's transactions never overlap, so an offset after an odd number of bounds is in one.
@@ -167,9 +174,11 @@ async def find_tail(
     *,
     stable_offset: int | None = None,
 ) -> Tail:
-    """Read a partition up to `end_offset`, and find the committed records that a cut at `offset` loses.
+    """Read a partition up to `end_offset`, and find the committed records that a truncation at `offset`
+    loses.
 
-    If no transaction that is open at the cut began before `stable_offset`, pass it to limit the search.
+    `stable_offset`, if known, limits how far back the search goes. No transaction that is open at `offset`
+    may have begun before it.
     """
     if offset >= end_offset:
         return Tail(offset)
@@ -195,7 +204,8 @@ async def find_tail(
 
 
 class DivergedWriter:
-    """Copies the records that cuts will remove to `<topic>.diverged`, in the same cluster and partition.
+    """Copies the records that a truncation will remove to `<topic>.diverged`, in the same cluster and
+    partition.
 
     Each copy keeps its key, value, timestamp and headers, and gets the headers `diverged.partition`,
     `diverged.offset` and `diverged.cut`. Use the writer with `async with`.
@@ -217,10 +227,11 @@ class DivergedWriter:
             await self._producer.close(timeout_ms=0)
 
     async def save(self, partition: TopicPartition, tail: Tail, end_offset: int, *, label: str) -> None:
-        """Store the records that cutting off `tail` loses, and wait until they are acknowledged.
+        """Copy the committed records that the truncation described by `tail` loses, and wait until the copies
+        are acknowledged.
 
-        `label` identifies the cut. A call that repeats an interrupted one with the same label continues after
-        the last record that was stored.
+        `label` identifies the truncation. A call that repeats an interrupted one with the same label
+        continues after the last record that was stored.
         """
         if not tail.records:
             return
@@ -239,7 +250,9 @@ class DivergedWriter:
     async def _lost(
         self, partition: TopicPartition, tail: Tail, start: int, end_offset: int
     ) -> AsyncGenerator[tuple[RecordColumns, int], None]:
-        """Yield each lost record from offset `start` on, as its batch and its index in the batch."""
+        """Yield each committed record that the truncation loses, from offset `start` on, as its batch and its
+        index in the batch.
+        """
         async with aclosing(self._logs.frames(partition, start, end_offset)) as batches:
             async for batch, frame in batches:
                 first = max(start, tail.first_lost_offset(batch))
@@ -274,8 +287,9 @@ class DivergedWriter:
                     await self._admin.add_partitions(name, partitions)
 
     async def _last_saved(self, target: TopicPartition, label: str) -> int:
-        """Return the original offset of the partition's last record if this cut saved it, and otherwise
-        -1."""
+        """Return the original offset of the last record in the `.diverged` partition `target`, if it was
+        saved for the truncation named `label`. Otherwise return -1.
+        """
         end_offset = (await confirmed_ends(self._client, [target]))[target]
         if not end_offset:
             return -1
@@ -317,7 +331,8 @@ async def _acknowledged(pending: list[Delivery]) -> None:
 async def save_tail(
     client: Client, topic: str, partition: int, offset: int, end_offset: int, *, label: str
 ) -> int:
-    """Save the committed records that a cut at `offset` loses to `<topic>.diverged`, and return their number.
+    """Save the committed records that a truncation at `offset` would lose in `<topic>.diverged`, and return
+    their number.
 
     `end_offset` is the partition's log end. See `DivergedWriter.save` for `label`.
     """

@@ -1,4 +1,5 @@
-"""Fetches the frames of Streamkeep partitions as they are stored, including uncommitted ones and markers.
+"""Fetches the frames (batches in their on-disk form) of Streamkeep partitions, including uncommitted ones and
+transaction markers.
 
 A frame uses its partition's flow-control credit until the reader releases it. All readers share one memory
 budget, and the streams stop receiving while it is used up, whether or not the brokers respect their credit.
@@ -23,7 +24,9 @@ BUDGET_BYTES = 256 * MIB
 MAX_WINDOW_BYTES = 32 * MIB
 MIN_WINDOW_BYTES = 64 * KIB
 STREAMS_PER_BROKER = 4
-"""Over a long distance, the kernel's send buffer limits the throughput of a single connection."""
+"""The most fetch streams to one broker. Several are needed because, over a long distance, the kernel's send
+buffer limits the throughput of a single connection.
+"""
 
 
 class FrameFetcher:
@@ -41,7 +44,7 @@ class FrameFetcher:
 
     @property
     def window_bytes(self) -> int:
-        """One partition's share of the budget."""
+        """The number of bytes that one partition may prefetch, which is its share of the memory budget."""
         share_bytes = self._budget_bytes // max(1, self.reader_count)
         return max(MIN_WINDOW_BYTES, min(MAX_WINDOW_BYTES, share_bytes))
 
@@ -54,8 +57,10 @@ class FrameFetcher:
         last_epoch: int = 0,
         wake: Callable[[], None],
     ) -> FrameReader:
-        """Start fetching at `offset`. If `last_epoch` is not the epoch of the record before that offset, or 0
-        for unknown, the reader fails with OffsetOutOfRangeError."""
+        """Start fetching at `offset`. `last_epoch` is the leader epoch of the record before that offset, or 0
+        if unknown. If the source's log has a different epoch there, the reader fails with
+        OffsetOutOfRangeError.
+        """
         reader = FrameReader(self, topic_partition, offset, wake)
         stream = await self._pool.subscribe(reader, topic_id)
         self.reader_count += 1
@@ -73,7 +78,7 @@ class FrameFetcher:
         return reader
 
     def hold(self, size_bytes: int) -> None:
-        """Count bytes against the budget, or return them to it if `size_bytes` is negative."""
+        """Count bytes against the shared memory budget, or free them if `size_bytes` is negative."""
         self.held_bytes += size_bytes
         if self.held_bytes < self._budget_bytes:
             self._has_room.set()
@@ -103,7 +108,7 @@ class FrameFetcher:
 
 
 class FrameReader(Subscription[FetchRequest, FetchResponse]):
-    """The chunks that have been fetched from one partition. Close it after use."""
+    """Buffers the batches fetched from one partition, in runs called chunks. Close it after use."""
 
     def __init__(
         self, fetcher: FrameFetcher, topic_partition: TopicPartition, offset: int, wake: Callable[[], None]

@@ -1,4 +1,6 @@
-"""Verifies the frames that a mirror link receives from its source, and groups them into chunks. Pure."""
+"""Verifies the frames (batches in their on-disk form) that a mirror link receives from its source, and groups
+consecutive ones into chunks. Pure.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Commits the group offsets of restore points in the destination cluster of a mirror link."""
+"""Commits consumer groups' offsets in the destination cluster of a mirror link. The offsets come from restore
+points, which are consistent snapshots of the source's end offsets and group offsets.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,9 @@ GROUPS_AT_A_TIME = 64
 
 
 class CopiedGroups(NamedTuple):
-    """The groups whose offsets were not committed: `active` ones have members, and the others `failed`."""
+    """The groups whose offsets could not be copied. `active` lists those that have members in the destination
+    cluster, and `failed` has the error of each other one.
+    """
 
     active: list[str]
     failed: dict[str, StreamkeepError]
@@ -30,9 +34,11 @@ class CopiedGroups(NamedTuple):
 async def commit_groups(
     client: Client, points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo], *, timeout_s: float
 ) -> CopiedGroups:
-    """Commit the points' group offsets in the topics of `mirrors`, unless they are already there.
+    """Commit the group offsets of these restore points for the topics in `mirrors`, skipping offsets that are
+    already committed.
 
-    Work queues are created first. A commit fails if its topic no longer has the mirror version in `mirrors`.
+    Work queues are created first. A commit fails if the topic's mirror state has changed since `mirrors` was
+    read, as after a failover.
     """
     groups = _merged(points, mirrors)
     current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)
@@ -54,9 +60,11 @@ async def commit_groups(
 
 
 def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) -> dict[str, GroupPoint]:
-    """Return each group's offsets from all points, as they are committed in the destination cluster.
+    """Combine the group offsets of all restore points into one message for each group, ready to be committed
+    in the destination cluster.
 
-    They get the mirrors' ids and versions, and lose the source's leader epochs, which mean nothing there.
+    The offsets get the mirrors' topic ids and versions. The source's leader epochs are dropped, because they
+    mean nothing in the destination.
     """
     groups: dict[str, GroupPoint] = {}
     for group in (each for point in points for each in point.groups):

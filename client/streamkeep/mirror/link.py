@@ -33,7 +33,9 @@ from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_togethe
 from streamkeep_proto.v1.groups_pb2 import JoinGroup, Subscription
 
 REQUEST_TIMEOUT_MS = 5_000
-"""The timeout for the clients of a link. A link retries forever, so a short timeout only reports sooner."""
+"""The request timeout of a link's clients. A link retries forever, so a short timeout only makes it report
+problems sooner.
+"""
 
 REFRESH_S = 0.5
 SESSION_TIMEOUT_MS = 10_000
@@ -104,7 +106,9 @@ class Link:
         self._woken = AutoResetEvent()
 
     def status(self) -> MirrorStatus:
-        """Return the link's status as this process last read it. It counts only this process."""
+        """Return the link's status as this process last read it. The number of processes in the result
+        includes only this one.
+        """
         name, destination = self._config.name, self._destination
         topics = {topic: each for topic, each in destination.topics.items() if each.mirror.link == name}
         return link_status(name, destination.state, topics, processes=1, now_ms=self._clock.now_ms())
@@ -228,7 +232,9 @@ class Link:
             self._start(each)
 
     def on_session(self) -> None:
-        """Nothing depends on the session's expiry, because commits and appends are fenced."""
+        """Do nothing. The link need not track when its group session expires, because the brokers reject
+        commits and appends from a process that has lost its partitions.
+        """
 
     def on_lost(self, partitions: list[TopicPartition], error: StreamkeepError) -> None:
         _logger.debug("lost %d partitions: %s", len(partitions), error)

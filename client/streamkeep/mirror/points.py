@@ -1,4 +1,9 @@
-"""Decides when a mirror has reached a restore point, and whether a stored point still holds. Pure."""
+"""Decides when the mirrors have reached a restore point, and whether a stored restore point is still valid.
+Pure.
+
+A restore point is a set of the source's end offsets and group offsets that includes each transaction either
+wholly or not at all.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,9 @@ class PendingPoint(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """A mirror partition's high watermark, and its checkpoint as read afterwards."""
+    """A mirror partition's high watermark, and the checkpoint (the link's record of what it has copied) that
+    was read after it.
+    """
 
     end_offset: int
     checkpoint: MirrorCheckpoint
@@ -43,7 +50,9 @@ class PendingPoints:
         return len(self._points)
 
     def add(self, pending: PendingPoint) -> None:
-        """Add the newest point. If there are too many, drop the one that leaves the smallest gap in time."""
+        """Add the newest restore point. If there are too many, drop the one whose removal leaves the smallest
+        gap in time.
+        """
         points = self._points
         points.append(pending)
         if len(points) > MAX_PENDING:
@@ -51,7 +60,9 @@ class PendingPoints:
             del points[min(inner, key=lambda at: points[at + 1].asked_ms - points[at - 1].asked_ms)]
 
     def pop_complete(self, progress: Mapping[TopicPartition, Progress]) -> PendingPoint | None:
-        """Remove and return the newest complete point, if any. Older points are dropped with it."""
+        """Remove and return the newest restore point that all mirror partitions have reached, if any. Older
+        restore points are dropped.
+        """
         for index in reversed(range(len(self._points))):
             pending = self._points[index]
             if all(is_complete(point, progress.get(each)) for each, point in partitions_of(pending.point)):
@@ -92,7 +103,7 @@ def is_complete(point: PartitionPoint, progress: Progress | None) -> bool:
 def stored_points(
     pending: PendingPoint, mirrors: Mapping[str, TopicInfo], selects_group: Callable[[str], bool]
 ) -> dict[str, StoredPoint]:
-    """Divide a restore point into the parts that are stored for each of these mirror topics."""
+    """Split a restore point by topic, and return the part to store for each of these mirror topics."""
     point, parts = pending.point, {}
     for topic in point.topics:
         if (mirror := mirrors.get(topic.topic)) is not None:
@@ -114,8 +125,9 @@ def stored_points(
 def point_of_partition(
     stored: StoredPoint | None, mirror: TopicInfo, partition: int
 ) -> PartitionPoint | None:
-    """Return a partition's part of a stored point, or None if it has none or a later cut has removed some of
-    the point's records."""
+    """Return the partition's offsets in a stored restore point. Returns None if the point lacks the
+    partition, or if a later truncation has removed some of the point's records.
+    """
     if stored is None or partition >= len(partitions := stored.point.topics[0].partitions):
         return None
     point = partitions[partition]

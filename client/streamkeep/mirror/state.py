@@ -47,7 +47,9 @@ def state_name(link: str) -> str:
 
 @dataclass(slots=True)
 class LinkState:
-    """The contents of a link's state topic. `points` and `seeds` are keyed by topic name."""
+    """The contents of a link's state topic. `points` has each topic's latest restore point, and `seeds` the
+    source leader epochs with which each topic last became a mirror.
+    """
 
     points: dict[str, StoredPoint] = field(default_factory=dict)
     seeds: dict[str, EpochSeed] = field(default_factory=dict)
@@ -55,7 +57,9 @@ class LinkState:
     acls: CopiedAcls = field(default_factory=CopiedAcls)
 
     def point_of(self, mirror: TopicInfo) -> StoredPoint | None:
-        """Return a mirror's stored point, or None if none was stored since the topic last became a mirror."""
+        """Return a mirror's stored restore point, or None if none was stored since the topic last became a
+        mirror.
+        """
         stored = self.points.get(mirror.name)
         if stored is None or stored.topic_id != mirror.topic_id or len(stored.point.topics) != 1:
             return None
@@ -64,8 +68,9 @@ class LinkState:
         return stored if is_current and mirror.mirror.peer_topic_id in (b"", source_id) else None
 
     def seed_of(self, mirror: TopicInfo) -> EpochSeed:
-        """Return the epochs with which the topic last became a mirror, or an empty seed if it has always been
-        one."""
+        """Return the source leader epochs that a switchover or a failback stored when it made the topic a
+        mirror. The result is empty if the topic has always been a mirror.
+        """
         seed = self.seeds.get(mirror.name)
         if seed is None or seed.topic_id != mirror.topic_id or seed.mirror_version > mirror.mirror.version:
             return EpochSeed()
@@ -134,9 +139,10 @@ async def write_state(producer: Producer[bytes, bytes], link: str, records: Mapp
 async def seed_mirrors(
     client: Client, link: str, seeds: Mapping[str, EpochSeed], points: Mapping[str, StoredPoint] | None = None
 ) -> None:
-    """Store the source epochs, and optionally the points, of topics that are about to become mirrors.
+    """Store the source leader epochs (`seeds`) from which the link will start copying topics that are about
+    to become mirrors, and optionally their restore points.
 
-    Call this before the change of their state. A running link is fenced for a moment, and then continues.
+    Call this before changing the topics' state. A running link is fenced for a moment, and then continues.
     """
     records: dict[str, Message] = {SEED + topic: each for topic, each in seeds.items()}
     records |= {POINT + topic: each for topic, each in (points or {}).items()}
@@ -148,7 +154,8 @@ async def seed_mirrors(
 async def read_checkpoints(
     client: Client, link: str, state: LinkState, mirrors: Iterable[TopicInfo], *, partition: int | None = None
 ) -> dict[TopicPartition, MirrorCheckpoint]:
-    """Return the checkpoint of every partition of these mirrors, or only of the one numbered `partition`.
+    """Return the checkpoint (the link's record of what it has copied) of every partition of these mirrors, or
+    only of the one numbered `partition`.
 
     A partition that has none gets an empty checkpoint. `checkpoints.epoch_at` looks up source epochs.
     """

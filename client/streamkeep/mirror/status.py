@@ -37,7 +37,7 @@ class MirrorTopicStatus:
     holes: int = 0
     """How often the source deleted records before they were copied."""
     lost_offsets: int = 0
-    """The number of offsets in those holes."""
+    """The total number of offsets that the source deleted before they were copied."""
     cuts: int = 0
     """How often the link has truncated a partition or copied it again."""
     stopped: Mapping[int, str] = field(default_factory=dict)
@@ -87,7 +87,9 @@ def topic_status(
     *,
     is_growing: bool,
 ) -> StoredTopicStatus:
-    """Return the status to store for a topic, given the source's latest point and the mirrors' progress."""
+    """Return the status to store for a topic, given the source's latest restore point and how far each
+    partition has been copied.
+    """
     status = StoredTopicStatus(topic=name, state=plan.state, detail=plan.detail)
     status.unmapped_settings.extend(plan.source.unmapped_settings if plan.source is not None else ())
     if plan.state is State.PROMOTED and is_growing:

@@ -37,7 +37,8 @@ Q = TypeVar("Q", FetchRequest, MirrorAppendRequest)
 R = TypeVar("R", FetchResponse, MirrorAppendResponse)
 
 DEAD_S = 10.0
-"""A stream on which no byte arrives for this long is given up. Brokers send two heartbeats a second."""
+"""A stream is closed as failed if no byte arrives on it for this long. Brokers send two heartbeats a second.
+"""
 
 _REQUEST_BYTES = MIB
 
@@ -45,7 +46,9 @@ _logger = get_logger(__name__)
 
 
 class Subscription(Generic[Q, R]):
-    """One partition's use of a shared stream. `wake` is called whenever the subscription has news."""
+    """One partition's use of a shared stream. `wake` is called when the subscription has new data or results,
+    and when it fails.
+    """
 
     def __init__(self, topic_partition: TopicPartition, wake: Callable[[], None]) -> None:
         self.topic_partition = topic_partition
@@ -53,7 +56,7 @@ class Subscription(Generic[Q, R]):
         self.leader_epoch = 0
         self.number = 0
         self.stream: SharedStream[Q, R] | None = None
-        """None once the subscription has ended."""
+        """The stream that carries this subscription, or None once the subscription has ended."""
         self.failure: StreamkeepError | None = None
 
     def check(self) -> None:
@@ -104,7 +107,9 @@ class SharedStream(Generic[Q, R]):
         self.request().stop.append(number)
 
     def request(self, size_bytes: int = 100) -> Q:
-        """Return a request that will be sent next, to which the caller adds about `size_bytes`."""
+        """Return the last queued request, to which the caller adds about `size_bytes`. A new request is
+        queued if there is none or the last one is full.
+        """
         if not self._outbox or self._last_request_bytes >= _REQUEST_BYTES:
             self._outbox.append(self._pool.method.request_type())
             self._last_request_bytes = 0
@@ -151,7 +156,9 @@ class SharedStream(Generic[Q, R]):
                 raise from_proto(response.closing.error)
 
     async def _receive(self, stream: ClientStream[Q, R]) -> R:
-        """Return the next response. While the broker is silent, look for new leaders of its partitions."""
+        """Return the next response. While the broker is silent, refresh the metadata in case its partitions
+        have new leaders. Raises UnavailableError after DEAD_S of silence.
+        """
         silent_s, received_bytes = 0.0, stream.received_bytes
         while silent_s < DEAD_S:
             try:

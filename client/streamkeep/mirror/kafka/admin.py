@@ -99,8 +99,9 @@ class KafkaAdmin:
             raise self._failure(error) from None
 
     async def topics(self, names: Collection[str]) -> dict[str, tuple[bytes, int]]:
-        """Return the id and partition count of those topics that exist and are not Kafka's own. The id is
-        empty if Kafka is older than 2.8."""
+        """Return the id and partition count of those topics that exist and are not internal to Kafka. The id
+        is empty if Kafka is older than 2.8.
+        """
         if not names:
             return {}
         futures = self._client.describe_topics(kafka.TopicCollection(list(names)), request_timeout=TIMEOUT_S)
@@ -137,7 +138,7 @@ class KafkaAdmin:
         return await self._offsets(partitions, _LATEST, kafka.IsolationLevel.READ_UNCOMMITTED)
 
     async def groups(self) -> dict[str, bool]:
-        """Return whether each consumer group may have members."""
+        """Return Kafka's consumer groups by name, each with whether it may have members."""
         listing = await self._result(self._client.list_consumer_groups(request_timeout=TIMEOUT_S))
         for error in listing.errors:
             raise error_of(error.args[0] if isinstance(error, KafkaException) else error)
@@ -194,7 +195,9 @@ class KafkaAdmin:
         return results
 
     def _failure(self, failure: KafkaException) -> StreamkeepError:
-        """Convert a call's error. A call that finds no broker only times out, so report why it found none."""
+        """Convert a failed call's error to a StreamkeepError. A call that reaches no broker only times out,
+        so the result then reports why the connection failed.
+        """
         self._client.poll(0)
         error: KafkaError = failure.args[0]
         is_unreached = error.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT)

@@ -1,4 +1,6 @@
-"""Converts Kafka's records to frames with the same offsets, and Kafka's topic configs to settings. Pure."""
+"""Converts Kafka's records to frames (Streamkeep's stored batches) with the same offsets, and Kafka's topic
+configs to settings. Pure.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +23,12 @@ from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
 
 EPOCH = 1
-"""The source epoch of every frame from Kafka. Kafka's own leader epochs are not tracked."""
+"""The source leader epoch that is recorded for every batch from Kafka. Kafka's own leader epochs are not
+tracked.
+"""
 
 FRAME_BYTES = 512 * KIB
-"""A frame takes no record that would make it larger than this, unless the record is its first."""
+"""The size limit of a batch that is built from Kafka's records. A larger record gets a batch of its own."""
 
 _RECORD_OVERHEAD_BYTES = 24
 _HEADER_OVERHEAD_BYTES = 12
@@ -62,10 +66,11 @@ class KafkaConfig(NamedTuple):
 def chunks_of(
     records: Iterable[KafkaRecord], offset: int, end_offset: int, *, codec: Codec, now_ms: int
 ) -> Iterator[Chunk]:
-    """Yield one chunk for each frame, so that they cover all offsets from `offset` to `end_offset` - 1.
+    """Convert Kafka's records to batches that together cover all offsets from `offset` to `end_offset` - 1,
+    and yield each batch as a chunk.
 
-    Offsets without a record become gaps. A record without a timestamp gets `now_ms`. For a record that no
-    frame can hold, this raises InvalidBatchError with its offset after yielding the records before it.
+    Offsets without a record become gaps. A record without a timestamp gets `now_ms`. If a record cannot be
+    stored in any batch, this yields the records before it and then raises InvalidBatchError with its offset.
     """
     stamp = Stamp(EPOCH, now_ms)
     held: list[KafkaRecord] = []
@@ -101,7 +106,9 @@ def _unfit(record: KafkaRecord, problem: str) -> InvalidBatchError:
 def _cover(
     records: Sequence[KafkaRecord], offset: int, end_offset: int, stamp: Stamp, codec: Codec
 ) -> Iterator[Chunk]:
-    """Yield a frame with the records, and empty frames for the offsets that do not fit into it."""
+    """Yield batches that cover the offsets from `offset` to `end_offset` - 1. The first holds all of
+    `records`. Empty ones follow if the range has more offsets than one batch can span.
+    """
     while offset < end_offset:
         next_offset = min(end_offset, offset + MAX_RECORDS_PER_BATCH)
         try:
@@ -123,8 +130,9 @@ def _cover(
 
 
 def settings_of(configs: Iterable[KafkaConfig]) -> tuple[dict[str, str], list[str]]:
-    """Return the settings whose values in Kafka differ from Streamkeep's defaults, and the topic's own
-    configs that cannot be mapped, as NAME=VALUE."""
+    """Convert a Kafka topic's configs to Streamkeep settings. Returns the settings that differ from
+    Streamkeep's defaults, and, as NAME=VALUE, the configs set on the topic that cannot be converted.
+    """
     settings, unmapped = {}, []
     for config in configs:
         if (row := TOPIC_CONFIGS.get(config.name)) is not None:

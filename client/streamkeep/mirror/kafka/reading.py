@@ -42,7 +42,9 @@ ROUND_RECORDS = 50_000
 MIN_WINDOW_BYTES = 4 * MIB
 
 MAX_ROUND_OFFSETS = 2**36
-"""The most offsets that one round covers. Gaps cost memory, because they are filled with empty frames."""
+"""The most offsets that one poll of the Kafka consumer may advance, over all partitions. The limit is needed
+because gaps are filled with empty batches, which take memory.
+"""
 
 _logger = get_logger(__name__)
 
@@ -83,7 +85,9 @@ class KafkaReader:
         self._readers.remove(self)
 
     def receive(self, chunks: list[Chunk], failure: StreamkeepError | None) -> None:
-        """Buffer the chunks of one round, and the error that ends the read after them, if any."""
+        """Buffer the batches from one poll of the Kafka consumer, and the error that ends the read after
+        them, if any.
+        """
         self._chunks += chunks
         self.offset = chunks[-1].next_offset if chunks else self.offset
         self.held_bytes += sum(len(each.frames) for each in chunks)
@@ -94,7 +98,7 @@ class KafkaReader:
 
 @dataclass(slots=True)
 class _Fetched:
-    """What one round has read from a partition, from `offset` up to `end_offset`."""
+    """What one poll of the Kafka consumer has read from a partition, from `offset` up to `end_offset`."""
 
     offset: int
     end_offset: int
@@ -116,11 +120,11 @@ class KafkaReaders:
 
     @property
     def window_bytes(self) -> int:
-        """One partition's share of the budget."""
+        """The number of bytes that one partition may prefetch, which is its share of the memory budget."""
         return max(MIN_WINDOW_BYTES, min(MAX_WINDOW_BYTES, BUDGET_BYTES // max(1, len(self._readers))))
 
     def open(self, partition: SourcePartition, offset: int, wake: Callable[[], None]) -> KafkaReader:
-        """Start reading a partition at an offset that it is known to have."""
+        """Start reading a partition at `offset`, which the caller has checked to be in range."""
         reader = self._readers[partition.topic_partition] = KafkaReader(self, partition, offset, wake)
         self.woken.set()
         return reader
@@ -188,7 +192,9 @@ class _Consumer:
         self._consumer.close()
 
     def read_round(self, offsets: Mapping[KafkaReader, int]) -> dict[KafkaReader, _Fetched]:
-        """Return what has been fetched for the readers, each of which continues at its offset."""
+        """Poll Kafka once, and return the records fetched for each reader. `offsets` says where each reader
+        continues.
+        """
         try:
             self._assign(offsets)
             fetched = self._poll(offsets) if offsets else {}

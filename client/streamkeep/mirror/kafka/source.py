@@ -30,7 +30,8 @@ _NO_END = 2**63 - 1
 class KafkaSource:
     """Implements `Source` for Apache Kafka. Raises LinkFileError if the link's Kafka properties are invalid.
 
-    It reads committed records only. Its restore points do not hold transactions back, so they can divide one.
+    It reads committed records only. Kafka cannot pause commits while a restore point is taken, so a restore
+    point may include only part of a transaction.
     """
 
     def __init__(self, config: LinkConfig, clock: Clock) -> None:
@@ -115,11 +116,15 @@ class KafkaSource:
         return (await self._admin.log_starts([partition.topic_partition]))[partition.topic_partition]
 
     async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:  # noqa: ARG002
-        """All of a Kafka partition counts as one epoch, which never ends."""
+        """Return `epoch` and an end offset that is never reached, because a whole Kafka partition is treated
+        as one leader epoch.
+        """
         return epoch, _NO_END
 
     async def compacted_end(self, partition: SourcePartition) -> tuple[int, int]:  # noqa: ARG002
-        """Kafka does not tell clients how far it has compacted a partition."""
+        """Return the fixed epoch and offset 0, because Kafka does not tell clients how far it has compacted a
+        partition.
+        """
         return EPOCH, 0
 
     async def aclose(self) -> None:
