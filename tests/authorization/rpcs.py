@@ -38,11 +38,11 @@ LISTED = {
 """What a filtered answer must name for the RPC to count as allowed."""
 
 
-def request_for(rpc, topic, topic_id):
+def _special_fields(topic, topic_id):
     partition = {"topic_id": topic_id}
     offsets = {"group": GROUP, "topics": [partition | {"partitions": [{}]}]}
     batch = encode_batch(values=[b"v"], timestamps_ms=[1], producer_id=999, producer_epoch=0, base_sequence=0)
-    special = {
+    return {
         "Login": {"scram": "n,,n=reader,r=0123456789abcdef"},
         "Produce": {"batches": [partition | {"batch": batch}]},
         "Fetch": {"start": [partition | {"subscription": 1, "credit_bytes": 1}]},
@@ -69,6 +69,9 @@ def request_for(rpc, topic, topic_id):
         "FetchOffsets": {"groups": [{"group": GROUP}]},
         "DeleteOffsets": {"group": GROUP, "topics": [partition]},
     }
+
+
+def request_for(rpc, topic, topic_id):
     common = {
         "names": [topic],
         "topic_id": topic_id,
@@ -79,4 +82,4 @@ def request_for(rpc, topic, topic_id):
     }
     kind = RPCS[rpc].request_type
     fields = {name: value for name, value in common.items() if name in kind.DESCRIPTOR.fields_by_name}
-    return kind(**fields | special.get(rpc, {}))
+    return kind(**fields | _special_fields(topic, topic_id).get(rpc, {}))

@@ -132,16 +132,7 @@ def initializing(client):
     yield "successor", producer.init(producer_id=-1, producer_epoch=-1), producer.init(producer_epoch=1)
 
 
-def transactions_v1(client):
-    producer = Producer(client, "v1", 1)
-    producer.init()
-    yield "not added", producer.produce(0), producer.commit_offset(1)
-    yield "missing partition", producer.add(0, 9), producer.state()
-    yield "written", producer.add(0), producer.produce(0), producer.produce(1), producer.produce(0)
-    yield "other partition", producer.produce(0, 1), "gap", producer.produce(5)
-    yield "offsets", producer.add_offsets(), producer.commit_offset(3), producer.commit_offset(4, 1)
-    yield "offset of a stranger", producer.commit_offset(5, generation_id=1, member_id="nobody")
-    yield "open", producer.described(), producer.ends(), producer.stable_offsets()
+def _listings(client, producer):
     filters = {
         "state_filters": ["Ongoing", "Other"],
         "producer_id_filters": [producer.identity["producer_id"]],
@@ -153,6 +144,19 @@ def transactions_v1(client):
         [each.transactional_id for each in listed.transaction_states],
     )
     yield "listed by age", client.call(LIST_TRANSACTIONS, **filters, duration_filter=10**6).transaction_states
+
+
+def transactions_v1(client):
+    producer = Producer(client, "v1", 1)
+    producer.init()
+    yield "not added", producer.produce(0), producer.commit_offset(1)
+    yield "missing partition", producer.add(0, 9), producer.state()
+    yield "written", producer.add(0), producer.produce(0), producer.produce(1), producer.produce(0)
+    yield "other partition", producer.produce(0, 1), "gap", producer.produce(5)
+    yield "offsets", producer.add_offsets(), producer.commit_offset(3), producer.commit_offset(4, 1)
+    yield "offset of a stranger", producer.commit_offset(5, generation_id=1, member_id="nobody")
+    yield "open", producer.described(), producer.ends(), producer.stable_offsets()
+    yield from _listings(client, producer)
     yield (
         "committed",
         producer.end(commit=True),

@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 TIMEOUT_S = 120
 ABORT_ODDS = 0.2
+RNG = random.Random()
 
 
 def retrying(operation, *arguments):
@@ -33,7 +34,7 @@ def copy_in_transaction(producer, consumer, records, output):
         last = records[-1]
         position = TopicPartition(last.topic(), last.partition(), last.offset() + 1)
         retrying(producer.send_offsets_to_transaction, [position], consumer.consumer_group_metadata())
-        if random.random() >= ABORT_ODDS:
+        if RNG.random() >= ABORT_ODDS:
             retrying(producer.commit_transaction)
             return True
     except KafkaException as failure:
@@ -43,7 +44,8 @@ def copy_in_transaction(producer, consumer, records, output):
     return False
 
 
-def main(bootstrap, topic, partition, output, name, size):
+def main(arguments):
+    bootstrap, topic, partition, output, name, size = arguments
     common = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 1_000, "log_level": 2}
     producer = Producer({**common, "transactional.id": name, "linger.ms": 0})
     retrying(producer.init_transactions)
@@ -61,4 +63,4 @@ def main(bootstrap, topic, partition, output, name, size):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(sys.argv[1:])

@@ -196,9 +196,7 @@ def fuzz_connections(seed, inputs=400):
             FIND_COORDINATOR, FindCoordinatorRequest(key_type=TRANSACTION_KEY, key="copier"), 3
         )
         async with asyncio.TaskGroup() as clients:
-            clients.create_task(
-                _misbehave(world, rng, _transactional_values(), inputs // 2, counts)
-            )
+            clients.create_task(_misbehave(world, rng, _transactional_values(), inputs // 2, counts))
             for _ in range(4):
                 clients.create_task(_misbehave(world, rng, values, inputs // 4, counts))
         await world.sleep(ABANDONED_S + 1)
