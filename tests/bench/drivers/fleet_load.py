@@ -78,7 +78,7 @@ class KafkaClients:
         admin = AdminClient(self._settings)
         admin.create_topics([NewTopic(self._topic, PARTITIONS, 3)])[self._topic].result()
         stack.callback(self._delete_topic, admin)
-        while not self._has_leaders(admin):  # noqa: ASYNC110
+        while not self._has_leaders(admin):
             await asyncio.sleep(0.2)
 
     def _has_leaders(self, admin):
