@@ -74,3 +74,13 @@ spec:
   usages: [digital signature, client auth]
   privateKey: {algorithm: ECDSA}
   issuerRef: {name: streamkeep-ca}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: mirror, namespace: streamkeep}
+spec:
+  commonName: mirror
+  secretName: mirror-tls
+  usages: [digital signature, client auth]
+  privateKey: {algorithm: ECDSA}
+  issuerRef: {name: streamkeep-ca}

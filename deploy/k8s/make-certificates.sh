@@ -44,3 +44,4 @@ issue broker extendedKeyUsage=serverAuth,clientAuth subjectAltName=DNS:streamkee
 issue admin extendedKeyUsage=clientAuth
 issue connect extendedKeyUsage=clientAuth
 issue console extendedKeyUsage=clientAuth
+issue mirror extendedKeyUsage=clientAuth

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tomllib
 from collections.abc import Iterable
 
 import kubernetes_validate
@@ -86,6 +87,36 @@ def test_the_console_asks_for_a_login_on_the_port_of_its_service():
     assert settings[container["envFrom"][0]["configMapRef"]["name"]]["CONSOLE_URL"].startswith("https://")
 
 
+def test_a_mirror_link_finds_its_file_and_takes_its_credentials_from_secrets():
+    resources = rendered("mirror")
+    assert len({each["image"] for pod in pods(resources) for each in pod["containers"]}) == 1
+    (link,) = of_kind(resources, "Deployment")
+    container, volumes = server_container(link), link["spec"]["template"]["spec"]["volumes"]
+    by_name = {each["name"]: each for each in volumes}
+    mounts = {each["mountPath"]: by_name[each["name"]] for each in container["volumeMounts"]}
+    folder, _, file = container["args"][2].rpartition("/")
+    maps = {each["metadata"]["name"]: each["data"] for each in of_kind(resources, "ConfigMap")}
+    settings = tomllib.loads(maps[mounts[folder]["configMap"]["name"]][file])
+    for cluster in (settings["source"], settings["destination"]):
+        assert not cluster.keys() & {"password", "token"}
+        paths = [path for key, path in cluster.items() if key.endswith("_file")]
+        assert paths and all("secret" in mounts[path.rpartition("/")[0]] for path in paths)
+
+
+def test_a_mirror_link_is_probed_and_scraped_on_the_only_port_that_it_opens():
+    resources = rendered("mirror")
+    (link,) = of_kind(resources, "Deployment")
+    container = server_container(link)
+    (port,) = container["ports"]
+    assert container["args"][-2:] == ["--metrics-listen", f"0.0.0.0:{port['containerPort']}"]
+    assert {container[each]["httpGet"]["port"] for each in ("startupProbe", "livenessProbe")} == {
+        port["name"]
+    }
+    policies = (each["spec"] for each in of_kind(resources, "NetworkPolicy"))
+    (policy,) = [each for each in policies if selects(each["podSelector"]["matchLabels"], link)]
+    assert [rule["ports"] for rule in policy["ingress"]] == [[{"port": port["containerPort"]}]]
+
+
 def test_every_resource_has_the_form_that_kubernetes_takes(resources: tuple[Resource, ...]) -> None:
     for resource in resources:
         kubernetes_validate.validate(resource, KUBERNETES, strict=True)
@@ -164,8 +195,15 @@ def test_each_initial_member_has_a_service_of_its_own(resources: tuple[Resource,
 
 def test_cert_manager_issues_the_secrets_that_production_mounts() -> None:
     certificates = of_kind(tuple(yaml.safe_load_all((K8S / "cert-manager.yaml").read_text())), "Certificate")
-    volumes = [each for pod in pods(rendered("connect") + rendered("console")) for each in pod["volumes"]]
-    mounted = {each["secret"]["secretName"] for each in volumes if "secret" in each} - {"connect-secrets"}
+    volumes = [
+        each
+        for pod in pods(rendered("connect") + rendered("console") + rendered("mirror"))
+        for each in pod["volumes"]
+    ]
+    mounted = {each["secret"]["secretName"] for each in volumes if "secret" in each} - {
+        "connect-secrets",
+        "mirror-source",
+    }
     assert mounted == {each["spec"]["secretName"] for each in certificates if not each["spec"].get("isCA")}
 
 
