@@ -37,6 +37,7 @@ PAGES = {
     "connectors": "/connectors",
     "streams": "/streams",
     "application": "/application?name=demo",
+    "mirrors": "/mirrors",
     "sql": "/sql",
     "cluster": "/cluster",
     "access": "/access",

@@ -4,6 +4,7 @@ another origin fails the test during which it happens.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -15,6 +16,7 @@ from playwright.sync_api import expect
 
 from streamctl.commands.demo.delays import delays_app
 from streamkeep import Acl, blocking, testing
+from streamkeep.mirror import Endpoint, LinkConfig, run_link
 from tests.support.browser import MISSING, chromium, find_chromium
 from tests.support.cli.program import Streamctl
 from tests.support.console import fill_queue, running_console, wait_until
@@ -45,6 +47,7 @@ PAGES = {
     "/connector?name=idle": "unassigned",
     "/streams": "0 of 1 application",
     "/application?name=demo": "step with state",
+    "/mirrors": "No mirror link copies into this cluster",
     "/sql": "Every topic is a table",
     "/cluster": "brokers are online",
     "/access": MARKUP,
@@ -321,6 +324,33 @@ def test_a_queue_can_be_paused_resumed_and_redriven_on_a_phone(page, cluster):
         expect(page.locator("main")).to_contain_text("Redriving 1 dead letter.")
         wait_until(lambda: admin.describe_queue("invoicing").dead == 0)
         admin.delete_queue("invoicing")
+
+
+def test_a_mirror_link_shows_its_topics_its_problems_and_that_it_has_stopped(page, cluster, running):
+    page.set_viewport_size({"width": 390, "height": 800})
+    with testing.Cluster(processes=True) as source, blocking.Admin(cluster.bootstrap) as admin:
+        source.create_topic("payments", partitions=2)
+        ends = {"source": Endpoint(source.bootstrap), "destination": Endpoint(cluster.bootstrap)}
+        config = LinkConfig(name="dr", topics=("payments", "absent"), **ends)
+        link = asyncio.run_coroutine_threadsafe(run_link(config), running.loop)
+        try:
+            page.goto("/mirrors")
+            expect(page.locator(".findings")).to_contain_text("dr: absent:")
+            page.get_by_role("link", name="dr", exact=True).click()
+            expect(page.locator("tbody")).to_contain_text(
+                re.compile(r"absent\s*missing.*payments\s*copying", re.DOTALL)
+            )
+            expect(page.locator("tbody a")).to_have_text(["payments"])
+            expect(page.locator(".lead")).to_contain_text(
+                re.compile(r"1 process copies.*restore point is", re.DOTALL)
+            )
+            assert page.evaluate("document.documentElement.scrollWidth") <= 390
+        finally:
+            link.cancel()
+        expect(page.locator(".lead")).to_contain_text("No process is running.")
+        admin.delete_mirror("dr", delete_topics=True)
+    assert page.goto("/mirror?name=dr").status == 404
+    assert page.goto(f"/mirror?name={quote(MARKUP)}").status == 400
 
 
 def test_the_overview_says_that_a_broker_was_killed(page, cluster, running):

@@ -83,6 +83,8 @@ CASES = {
     "POST /connector": Case("admin", "name=idle&verb=pause"),
     "GET /streams": Case(EVERYONE),
     "GET /application": Case("", "name=shop"),
+    "GET /mirrors": Case("nobody reader writer admin"),  # As with connectors.
+    "GET /mirror": Case("admin", "name=dr"),
     "GET /sql": Case(EVERYONE),
     "POST /sql": Case(READERS, form={"q": "select * from shop"}),
     "GET /sql/columns": Case(READERS, "topic=shop"),
@@ -118,11 +120,12 @@ def tls_flags(cluster):
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     with testing.Cluster(secure=True) as cluster, blocking.Admin(cluster.bootstrap, tls=cluster.tls) as admin:
-        for name in ("shop", "secret", *(f"shop-{role}" for role in ROLES)):
+        for name in ("shop", "secret", "__mirror.dr", *(f"shop-{role}" for role in ROLES)):
             admin.create_topic(name, partitions=1)
         with blocking.Producer(cluster.bootstrap, tls=cluster.tls) as producer:
             for topic in ("shop", "secret"):
                 producer.send(topic, b'{"name": "first"}')
+            producer.send("__mirror.dr", b"", key=b"status")
         admin.alter_group_offsets("secret-group", {("secret", 0): 0})
         with blocking.QueueConsumer(cluster.bootstrap, "shop", queue="shop-jobs", tls=cluster.tls) as queue:
             queue.take(1).reject("a dead letter to show")
