@@ -1,6 +1,7 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
-	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants
+	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants \
+	mirror disaster
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -36,6 +37,12 @@ groups: setup ## Three group members, of which one is killed and one paused
 
 exactly-once: setup ## examples/exactly_once.py while brokers and the program are killed (DURATION, SEED)
 	$(BIN)/python -m tests.acceptance.exactly_once $(or $(DURATION),120) $(or $(SEED),1)
+
+mirror: setup ## A mirror link while brokers and the link are killed, and a switchover of 100 partitions (ROUNDS, SEED)
+	$(BIN)/python -m tests.acceptance.mirroring.copying $(or $(ROUNDS),2) $(or $(SEED),1)
+
+disaster: setup ## examples/exactly_once.py loses its cluster: failover, failback and switchover under kills (DURATION, NODES)
+	$(BIN)/python -m tests.acceptance.mirroring.disaster $(or $(DURATION),10) $(or $(NODES),3)
 
 flights: setup ## A year of flights through six partitions, compared with pandas (FILE)
 	@test -n "$(FILE)" || { echo "usage: make flights FILE=path/to/flights.csv.gz"; exit 2; }
