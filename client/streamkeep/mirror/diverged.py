@@ -23,7 +23,12 @@ from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.delivery import Delivery
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import InvalidPartitionCountError, TopicExistsError, UnknownTopicError
+from streamkeep_common.errors import (
+    InvalidPartitionCountError,
+    OffsetOutOfRangeError,
+    TopicExistsError,
+    UnknownTopicError,
+)
 from streamkeep_common.limits import MAX_BATCH_BYTES, MAX_TOPIC_NAME, MIB
 from streamkeep_common.partitioning import murmur2
 from streamkeep_common.records import CONTROL, TRANSACTIONAL, FrameHeader, RecordColumns, decode_batch
@@ -43,6 +48,8 @@ _SETTINGS: Final = {
 _FIRST_LOOK_BACK: Final = 1_024
 """How many offsets before a truncation point are searched at first for the beginning of a transaction."""
 _READ_BUDGET_BYTES: Final = 32 * MIB
+_IDLE_S: Final = 1.0
+"""How long a read waits for batches before it checks that the log still has them."""
 _UNACKNOWLEDGED_RECORDS: Final = 10_000
 
 
@@ -79,7 +86,8 @@ class LogReader:
         """Yield the header and bytes of each batch that has an offset from `start_offset` to `end_offset` -
         1.
 
-        Raises a retriable error if the partition's leader changes.
+        Raises a retriable error if the partition's leader changes, and OffsetOutOfRangeError if the log no
+        longer has the range.
         """
         if start_offset >= end_offset:
             return
@@ -89,7 +97,8 @@ class LogReader:
             await self._fetcher.read(partition, topic.topic_id, start_offset, wake=woken.set)
         ) as reader:
             while True:
-                await woken.wait()
+                if not await woken.wait(_IDLE_S):
+                    await self._check_reaches(partition, end_offset)
                 for chunk in reader.take():
                     for header, frame in chunk.split():
                         yield header, frame
@@ -99,6 +108,15 @@ class LogReader:
 
     async def aclose(self) -> None:
         await self._fetcher.aclose()
+
+    async def _check_reaches(self, partition: TopicPartition, end_offset: int) -> None:
+        """Raise OffsetOutOfRangeError if the log ends before `end_offset`, so that a fetch would hang."""
+        listed = await Admin(self.client).list_offsets({partition: "latest"})
+        if (latest := listed.values_or_raise()[partition].offset) < end_offset:
+            raise OffsetOutOfRangeError(
+                f"{partition} was truncated from offset {end_offset} to {latest} while it was being read",
+                advice="Another mirror command may have cut it. Run this command again.",
+            )
 
 
 class _Open(NamedTuple):
