@@ -45,6 +45,8 @@ class Write:
     acked_s: float = NEVER
     may_be_lost: bool = False
     """The source has lost records of the topic on purpose, in an unclean election or by deleting it."""
+    is_uncovered: bool = False
+    """A failover has warned that its restore point does not cover the partition."""
 
     def __repr__(self):
         return f"{self.value} (key {self.key}, {self.partition}@{self.offset}, acked {self.acked_s:.3f})"
@@ -97,11 +99,8 @@ class Ledger:
         for write in self.history():
             write.may_be_lost |= write.partition[0] == SIDE
 
-    def check(self, snapshot, invariant, *, horizon_s=NEVER, uncovered=()):
-        """Check a cluster that must have everything that was acknowledged before `horizon_s`.
-
-        The `uncovered` partitions may lack records, because a failover has warned about them.
-        """
+    def check(self, snapshot, invariant, *, horizon_s=NEVER):
+        """Check a cluster that must have everything that was acknowledged before `horizon_s`."""
         history, found = self.history(), snapshot.values()
         self._check_known(snapshot, history, invariant)
         committed = {
@@ -112,11 +111,11 @@ class Ledger:
             for each in history
             if (each.transaction in committed or each.acked_s < horizon_s)
             and not each.may_be_lost
-            and each.partition not in uncovered
+            and not each.is_uncovered
         }
         for write in history:
             if write.value in found and write.transaction is not None:
-                if write.transaction.is_aborted or write.transaction not in committed:
+                if write.transaction.is_aborted or not (write.transaction in committed or write.is_uncovered):
                     raise InvariantError(invariant, f"{write} is of a transaction that did not commit")
             elif write in needed and write.value not in found and not self._is_removed(write, snapshot):
                 raise InvariantError(invariant, f"{write} is missing")
@@ -158,13 +157,13 @@ class Ledger:
         may_be_deleted = topic == INPUT or (topic == SIDE and self._has_retention)
         return topic == TABLE or (may_be_deleted and write.offset < snapshot.starts[write.partition])
 
-    def end_term_by_failover(self, term, snapshot, horizon_s, uncovered):
+    def end_term_by_failover(self, term, snapshot, horizon_s):
         """Keep only those of the term's writes that are in the promoted cluster, or may have left a trace."""
         found, survivors = snapshot.values(), []
         offsets = {each.value: each.offset for records in snapshot.records.values() for each in records}
-        committed = {each.transaction for each in term.writes if each.value in found} - {None}
-        for write in self.history():
-            write.may_be_lost |= write.partition in uncovered
+        committed = {
+            each.transaction for each in term.writes if each.partition[0] == OUTPUT and each.value in found
+        }
         for write in term.writes:
             if write.value in found:
                 survivors.append(replace(write, acked_s=0.0, offset=offsets[write.value]))
@@ -218,7 +217,7 @@ def _check_table(snapshot, history, needed, invariant):
             unordered[write.key].add(write.value)
         else:
             allowed[write.key].add(write.value)
-        if write.may_be_lost:
+        if write.may_be_lost or write.is_uncovered:
             allowed[write.key].add(None)
     latest = latest_values(snapshot.records[TABLE, 0])
     for key, values in allowed.items():

@@ -65,7 +65,7 @@ def lead_without_cutting():
 MUTANTS = tuple(
     Mutant(name, mistake, break_it, between_two_clusters, first_seed)
     for name, mistake, break_it, first_seed in (
-        ("mirror-no-hold", "a restore point does not hold commits", take_points_without_a_hold, 0),
+        ("mirror-no-hold", "a restore point does not hold commits", take_points_without_a_hold, 1),
         (
             "mirror-producers-kept",
             "a promoted partition remembers the other cluster's producers",

@@ -5,7 +5,6 @@ from contextlib import AsyncExitStack, ExitStack, contextmanager
 from functools import partial
 from unittest.mock import patch
 
-from streamkeep import TopicPartition
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
@@ -252,12 +251,16 @@ async def check_failover(world, term, horizon_s, reports):
     require(ends == stable, ledger.FAILED_OVER, f"transactions are open: {stable} instead of {ends}")
     # Only a partition that the link had to copy again, or to cut, may fall short of the restore point.
     warnings = " ".join(each for report in reports for each in report.warnings if "does not cover" in each)
-    uncovered = {each for each in ((TABLE, 0), (SIDE, 0)) if str(TopicPartition(*each)) in warnings}
-    if uncovered:
+    plan = world.plan
+    excusable = {TABLE: plan.delete_retention_ms < 1_000, SIDE: plan.hazard in (UNCLEAN, RECREATED)}
+    if warnings:
         world.simulation.note("point incomplete", warnings)
+    for write in world.ledger.history():
+        topic, number = write.partition
+        write.is_uncovered |= excusable.get(topic, False) and f"{topic}-{number}" in warnings
     snapshot = await world.patiently(partial(world.snapshot, region))
-    world.ledger.check(snapshot, ledger.FAILED_OVER, horizon_s=horizon_s, uncovered=uncovered)
-    world.ledger.end_term_by_failover(term, snapshot, horizon_s, uncovered)
+    world.ledger.check(snapshot, ledger.FAILED_OVER, horizon_s=horizon_s)
+    world.ledger.end_term_by_failover(term, snapshot, horizon_s)
 
 
 # --- the end ---
