@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-mirror
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -37,6 +37,10 @@ bench-authorizer: setup ## The cost of ACL checks
 
 bench-tls: setup ## Throughput with TLS, passwords and ACLs, beside plaintext
 	@$(BIN)/python -m tests.bench.tls
+
+# It needs /dev/net/tun, ip, and root or user namespaces. FOLDER=/dev/shm takes the disk out of the measurement.
+bench-mirror: setup ## A mirror link over a round trip of 100 ms, and the cost of restore points (NODES, ROUNDS, BACKLOG_MB, DURATION, FOLDER)
+	@$(BIN)/python -m tests.bench.mirroring $(if $(NODES),--nodes $(NODES)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(BACKLOG_MB),--backlog-mb $(BACKLOG_MB)) $(if $(DURATION),--seconds $(DURATION)) $(if $(FOLDER),--folder $(FOLDER))
 
 bench-compaction: setup ## Compaction speed, and its effect on latency (ROUNDS)
 	$(BIN)/python -m tests.bench.compaction $(ROUNDS)
