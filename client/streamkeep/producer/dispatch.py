@@ -10,7 +10,8 @@ responses are pending, as in Nagle's algorithm, and many callers share one reque
 
 The linger time is `linger_ms`, but grows while requests queue at the broker for more than `BUSY_S`. A
 broker's cost depends on the number of batches, so fuller batches let an overloaded broker catch up, whereas a
-batch that is sent sooner would only wait there.
+batch that is sent sooner would only wait there. The longer linger time always leaves room for the response
+before the delivery timeout.
 """
 
 from __future__ import annotations
@@ -29,6 +30,12 @@ BUSY_S = 0.1
 further delay.
 """
 MAX_BUSY_LINGER_S = 5.0
+SPARE_TIME_SHARE = 0.25
+"""Batches for a busy broker linger for at most this share of the time by which the delivery timeout exceeds
+the broker's response time.
+"""
+IDLE_S = 5.0
+"""A broker no longer counts as busy once no request has been in flight to it for this long."""
 
 
 class Sent(NamedTuple):
@@ -47,11 +54,20 @@ class Dispatch:
     the requests in flight.
     """
 
-    def __init__(self, *, linger_s: float, request_bytes: int, eager_requests: int) -> None:
+    def __init__(
+        self,
+        *,
+        linger_s: float,
+        request_bytes: int,
+        eager_requests: int,
+        delivery_timeout_s: float = math.inf,
+    ) -> None:
         self._configured_linger_s = self._linger_s = linger_s
+        self._delivery_timeout_s = delivery_timeout_s
         self._shortest_round_trip_s = math.inf
         self._measured_sent_s = -math.inf
         """When the newest batch that has been answered was sent."""
+        self._measured_at_s = -math.inf
         self._request_bytes = request_bytes
         self._eager_requests = eager_requests
         self._ready: dict[PartitionQueue, None] = {}
@@ -88,6 +104,8 @@ class Dispatch:
 
     def next_request(self, now_s: float) -> tuple[int, list[Sent]] | None:
         """Return the next request's id and batches, at most one per partition, or None if none is ready."""
+        if not self._unanswered and now_s - self._measured_at_s > IDLE_S:
+            self._linger_s = self._configured_linger_s
         self._end_lingering(now_s)
         sent: list[Sent] = []
         size = 0
@@ -129,11 +147,12 @@ class Dispatch:
         A batch that later batches have overtaken is ignored, because only its own partition was slow.
         """
         if sent.sent_s > self._measured_sent_s:
-            self._measured_sent_s = sent.sent_s
+            self._measured_sent_s, self._measured_at_s = sent.sent_s, now_s
             round_trip_s = now_s - sent.sent_s
             self._shortest_round_trip_s = min(self._shortest_round_trip_s, round_trip_s)
             excess_s = round_trip_s - self._shortest_round_trip_s - BUSY_S
-            self._linger_s = max(self._configured_linger_s, min(excess_s / 2, MAX_BUSY_LINGER_S))
+            limit_s = min(MAX_BUSY_LINGER_S, (self._delivery_timeout_s - round_trip_s) * SPARE_TIME_SHARE)
+            self._linger_s = max(self._configured_linger_s, min(excess_s / 2, limit_s))
 
     def take_unanswered(self) -> list[Sent]:
         """Remove and return all batches in flight, after the stream has ended."""

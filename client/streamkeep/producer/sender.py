@@ -325,6 +325,7 @@ class Sender:
                 linger_s=self._options.linger_ms / 1_000,
                 request_bytes=_REQUEST_BYTES,
                 eager_requests=_EAGER_REQUESTS,
+                delivery_timeout_s=self._options.delivery_timeout_ms / 1_000,
             )
             link = self._links[address] = ProduceLink(
                 address, client=self._client, dispatch=dispatch, codec=self._options.codec, events=self

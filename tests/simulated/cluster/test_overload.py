@@ -3,6 +3,7 @@
 import asyncio
 import os
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -10,7 +11,7 @@ from streamkeep import Admin, Producer
 from tests.acceptance.replication.status import all_in_sync, topic_when
 from tests.sim.simulation import run_simulation
 from tests.sim.whole_cluster import WholeCluster
-from tests.simulated.cluster.stories import TOPIC, led_anew
+from tests.simulated.cluster.stories import TOPIC, acknowledged, led_anew, with_cluster, write
 
 PARTITIONS = 6
 LOAD_S = 12.0
@@ -141,6 +142,24 @@ def test_a_leader_that_has_really_failed_is_replaced_promptly(fail, within_s):
         await topic_when(admin, TOPIC, led_anew(partition), within_s=within_s)
 
     under_writes(story)
+
+
+@pytest.mark.parametrize(("round_trip_s", "timeout_ms"), [(0.7, 1_000), (1.8, 2_000)])
+def test_records_do_not_expire_while_a_slow_broker_answers_within_the_timeout(round_trip_s, timeout_ms):
+    def distance_s(source, target):
+        return round_trip_s / 2 if "client" in (source, target) else 0.0
+
+    async def story(cluster, client, _admin):
+        async with Producer(client, delivery_timeout_ms=timeout_ms) as producer:
+            await acknowledged(await write(producer, [0]))
+            cluster.fabric.weather = replace(cluster.fabric.weather, distance_s=distance_s)
+            deliveries = []
+            for number in range(1, 13):
+                deliveries += await write(producer, [number])
+                await asyncio.sleep(round_trip_s / 3)
+            assert await acknowledged(deliveries) == list(range(1, 13))
+
+    with_cluster(story)
 
 
 def test_a_broker_reports_overload_while_it_lasts():

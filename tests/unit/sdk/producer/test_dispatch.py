@@ -68,6 +68,18 @@ def test_one_slow_partition_does_not_make_the_others_linger() -> None:
     assert linger_of(dispatch, other) == 0.005
 
 
+@pytest.mark.parametrize(("idle_s", "linger_s"), [(1.0, 2.0), (60.0, 0.005)])
+def test_a_slow_response_is_forgotten_after_an_idle_period(idle_s, linger_s) -> None:
+    dispatch = Dispatch(linger_s=0.005, request_bytes=1_000, eager_requests=0)
+    *queues, last = Buffer(partitions=4).topic.queues
+    for request_id, (sent_s, answered_s) in enumerate([(0.0, 0.1), (1.0, 5.2)], start=1):
+        queue = queues.pop()
+        send_one(dispatch, queue, sent_s)
+        dispatch.measure(dispatch.take_answered(request_id, queue.topic_id, queue.partition), answered_s)
+    send_one(dispatch, queues.pop(), 5.2 + idle_s)
+    assert linger_of(dispatch, last) == pytest.approx(linger_s)
+
+
 def test_what_another_broker_leads_now_is_forgotten_while_it_lingers() -> None:
     dispatch = Dispatch(linger_s=5.0, request_bytes=1_000, eager_requests=0)
     queues = Buffer(partitions=3).topic.queues
