@@ -19,7 +19,7 @@ class Cluster:
     client: Client
     admin: Admin
     warn: Callable[[str], None]
-    """Receives a message for the user when a result is incomplete, as when a leader does not respond."""
+    """A callback that warns the user that a result is incomplete, as when a leader does not respond."""
 
     async def topic(self, name: str) -> TopicInfo:
         """Describe a topic. Raises CommandError, suggesting a similar name, if it does not exist."""

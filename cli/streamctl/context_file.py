@@ -48,9 +48,9 @@ class Context:
     bootstrap: str
     danger: bool = False
     security: Mapping[str, str] = field(default_factory=dict)
-    """Values of SECURITY_OPTIONS."""
+    """The context's TLS and credential options, by their names in SECURITY_OPTIONS."""
     registry: Mapping[str, str] = field(default_factory=dict)
-    """Values of REGISTRY_OPTIONS."""
+    """The context's schema registry options, by their names in REGISTRY_OPTIONS."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,7 +27,10 @@ _ADVICE = {
     "TRANSACTION_OUTCOME_UNKNOWN": "`streamctl transaction describe` shows the outcome.",
     "UNKNOWN_SETTING": "`streamctl config list topic` shows every setting.",
 }
-"""Replacements, by ErrorCode name, for SDK advice that names Python arguments."""
+"""Advice for command-line users, by ErrorCode name.
+
+It replaces the SDK's own advice, which names Python arguments.
+"""
 
 TOPIC_LIST_HINT = "; `streamctl topic list` shows those that exist"
 

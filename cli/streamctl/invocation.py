@@ -34,8 +34,9 @@ NAMES = "name"
 
 EMPTY = "must not be empty; is a shell variable unset?"
 MAY_BE_EMPTY = frozenset(("form", "null", "rack", "value_pattern", "key_pattern", "header_pattern"))
-"""Parameters that may be empty; an empty expression matches everything, as in grep. All other parameters
-reject an empty string.
+"""The command parameters that accept an empty string, which all others reject.
+
+An empty regular expression matches everything, as in grep.
 """
 
 
@@ -71,7 +72,7 @@ class Invocation:
     is_warned: bool = False
     may_prompt: bool = True
     security: dict[str, str] = field(default_factory=dict, repr=False)
-    """The SECURITY_OPTIONS on the command line, and any password entered at the prompt."""
+    """The TLS and credential options given on the command line, and any password entered at the prompt."""
 
     @property
     def request_timeout_s(self) -> float:

@@ -562,4 +562,4 @@ UNPROMISED = {
     "mirror run": "Nothing.",
     "queue work": "The output of the commands that it runs.",
 }
-"""Commands whose data output is not stable."""
+"""The commands whose JSON and YAML output may change between releases."""

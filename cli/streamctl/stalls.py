@@ -20,8 +20,8 @@ class Stall:
         self._state: tuple[int, ...] = ()
 
     def is_over(self, *state: int) -> bool:
-        """Record the operation's progress counters, and return whether they are unchanged for over the
-        timeout.
+        """Record the operation's current progress, and return whether it has been unchanged for longer than
+        the timeout.
         """
         if state != self._state:
             self._state, self._changed_s = state, self._clock.monotonic()

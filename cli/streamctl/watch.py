@@ -111,4 +111,4 @@ def _separate_results(invocation: Invocation, *, is_first: bool, is_watched: boo
 
 
 _BETWEEN = {"table": "", "yaml": "---"}
-"""The separator between two results. JSON documents and names need none."""
+"""The separator between two results of --watch, by output format. JSON documents and names need none."""

@@ -17,7 +17,10 @@ _SPARKLINE_WIDTH, _SPARKLINE_HEIGHT = 80, 20
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """Series over the same times. `figure` is the current value, and `unit` is `bytes` or `count`."""
+    """A chart of several series that share the same times.
+
+    `figure` is the current value as text, and `unit` is `bytes` or `count`.
+    """
 
     title: str
     figure: str

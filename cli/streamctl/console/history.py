@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from math import isfinite, isnan, nan
 
 Key = tuple[str, str]
-"""A series: what is measured, and the topic or group that it is measured for."""
+"""Identifies a time series: the metric's name, and the topic or group that it is measured for."""
 RATE, DISK, LAG = "rate", "disk", "lag"
 
 Points = list[float | None]
-"""Consecutive values of a series. None is a gap."""
+"""Consecutive values of a time series, with None where no value was sampled."""
 
 
 class Ring:
@@ -51,7 +51,9 @@ class Ring:
         self._last = step
 
     def times_s(self, span_s: int) -> list[int]:
-        """Return the start of each step within `span_s` of the latest sample."""
+        """Return the start time of each of the ring buffer's time steps within `span_s` of the
+        latest sample.
+        """
         return [step * self.step_s for step in self._steps(span_s)]
 
     def total(self, keys: Iterable[Key], span_s: int) -> Points:
@@ -82,7 +84,9 @@ def _sum_of_known(values: Sequence[float]) -> float | None:
 
 
 class History:
-    """An hour of every series in steps of five seconds, and a day in steps of one minute."""
+    """Keeps each time series for charts: the last hour in steps of five seconds, and the last day in steps of
+    one minute.
+    """
 
     def __init__(self) -> None:
         self._hour, self._day = Ring(5, 720), Ring(60, 1_440)

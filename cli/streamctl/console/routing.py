@@ -33,7 +33,10 @@ class Done(NamedTuple):
 
 
 class Update(NamedTuple):
-    """HTML for the element with the id `target`. `swap` is an htmx swap style."""
+    """A piece of HTML that updates the page element with the id `target`.
+
+    `swap` is the htmx swap style, which says how it is inserted.
+    """
 
     target: str
     html: str

@@ -22,7 +22,9 @@ from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 INTERVAL_S = 5.0
 MAX_PAUSE_S = 30.0
 _PAUSE_FACTOR = 9
-"""The pause is at least this many times the length of a round, to spare a large cluster."""
+"""The pause between two polls lasts at least this many times as long as the last poll took, to limit the load
+on a large cluster.
+"""
 _REFRESH_TIMEOUT_S = 3.0
 
 _Commits = Mapping[TopicPartition, CommittedOffset]

@@ -74,7 +74,9 @@ class Session:
     """The outcome of the last action, to show on the next page."""
     scope: Scope = field(default_factory=Scope)
     scope_time_s: float | None = None
-    """The time of the snapshot for which `scope` was read."""
+    """The time of the cluster snapshot for which `scope`, the parts of the cluster that this user may see,
+    was determined.
+    """
     last_pages: Recent[tuple[float, dict[str, Any]]] = field(default_factory=lambda: Recent(8))
     """The time and data of recent pages by URL, to show while the cluster is unreachable."""
 

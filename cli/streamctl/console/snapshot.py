@@ -19,9 +19,12 @@ from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
 MIN_INTERVAL_S = 1.0
-"""Readings that are closer together than this give no useful rate."""
+"""The minimum time between two polls of the cluster for computing a rate from them."""
 MAX_INTERVAL_S = 90.0
-"""A longer time between two readings is a gap, for example because the machine was suspended."""
+"""The maximum time between two polls of the cluster for computing a rate from them.
+
+A longer time, as when the machine was suspended, leaves a gap in the charts.
+"""
 TREND_S = 30.0
 """A group's rates are averaged over this long, because its offsets advance only when it commits."""
 
@@ -75,7 +78,9 @@ class GroupSummary:
 
     @property
     def is_falling_behind(self) -> bool:
-        """Whether a running group has old records to read and its lag grows, as in `cluster health`."""
+        """Whether the group has members, has unread records older than a minute, and has a growing lag, as
+        `cluster health` reports.
+        """
         is_growing = self.rates is not None and self.rates.in_per_s > self.rates.out_per_s
         return bool(self.members) and self.is_overdue and is_growing
 
@@ -140,7 +145,10 @@ class Summarizer:
         self._ends_s: float | None = None
         self._ends: dict[tuple[bytes, int], int] = {}
         self._progress: deque[tuple[float, dict[str, tuple[int, int]]]] = deque()
-        """For recent readings, the sum of the end offsets of each group's partitions, and its lag."""
+        """The recent polls, from which group rates are computed.
+
+        Each has its time and, for each group, the sum of its partitions' end offsets and its lag.
+        """
 
     def interrupt(self) -> None:
         """Record that a reading of the cluster failed, so that no rate is computed across the outage."""

@@ -30,7 +30,11 @@ _PARTITION_STATES = {
         "Reads and writes still work.",
     ),
 }
-"""For each state, worst first: its tone, its phrase for one and for several partitions, and its effect."""
+"""The problem states of a partition, worst first.
+
+Each has its severity (which sets its color), its wording for one and for several partitions, and a
+description of its effect.
+"""
 
 
 class Finding(NamedTuple):

@@ -1,4 +1,4 @@
-"""What a page's code works with: the console's shared state, and one request to it."""
+"""The objects that the console's page handlers receive: the shared state, and the current HTTP request."""
 
 from __future__ import annotations
 
@@ -78,7 +78,10 @@ class Console:
 
 
 class Visit:
-    """One request. `notes` collects the warnings of reports, which the page shows above its content."""
+    """One HTTP request to the console.
+
+    `notes` collects warnings about incomplete results, which the page shows above its content.
+    """
 
     def __init__(self, request: Request, console: Console, section: str) -> None:
         self.request = request
@@ -97,7 +100,10 @@ class Visit:
 
     @property
     def cluster(self) -> Cluster:
-        """The cluster as this user sees it. Every call is authorized by the cluster."""
+        """The connection to the cluster that this user's session uses.
+
+        The cluster authorizes every call made through it.
+        """
         return replace(self.session.cluster, warn=self.notes.append)
 
     @property

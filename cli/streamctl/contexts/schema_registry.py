@@ -14,7 +14,7 @@ TIMEOUT_MS = 10_000
 
 
 class Serializers(TypedDict):
-    """A consumer's serializer arguments."""
+    """The key and value serializers to pass to a consumer as keyword arguments."""
 
     key_serializer: Serializer[bytes]
     value_serializer: Serializer[bytes]
@@ -29,7 +29,9 @@ def json_view(options: Mapping[str, str]) -> Serializer[bytes]:
 
 
 def json_views(options: Mapping[str, str]) -> Serializers:
-    """Return the arguments that make a consumer apply `json_view` to keys and values."""
+    """Return the consumer arguments that decode keys and values to JSON through the context's schema
+    registry.
+    """
     return {"key_serializer": json_view(options), "value_serializer": json_view(options)}
 
 

@@ -46,7 +46,9 @@ class FormatError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A `%x` token: its bytes conversion specifier, and the column that it prints."""
+    """A format string token such as `%k`: the `%` conversion that formats it as bytes, and the column of the
+    batch that it prints.
+    """
 
     conversion: bytes
     column: Callable[[Columns], Column]

@@ -59,7 +59,7 @@ class RowsReader(Protocol):
     """
 
     noun: str
-    """What the numbers count: "line" or "record"."""
+    """The word for a unit of input in error messages: "line" or "record"."""
 
     def feed(self, chunk: bytes) -> Rows:
         """Return the records that this chunk completes."""

@@ -7,7 +7,9 @@ from codecs import IncrementalDecoder, getincrementaldecoder
 from streamkeep_common.text_files import UTF8, is_part_of_mark, mark_of
 
 _HALVES = "surrogatepass"
-"""Unpaired surrogates are passed through, so that the parser can report the line that has them."""
+"""The codec error handler that lets unpaired UTF-16 surrogates through, so that the parser can report the
+line that has them.
+"""
 
 
 class TextInput:

@@ -31,7 +31,9 @@ SILENT_S = 5.0
 """A member is reported after this long without a heartbeat; the SDK sends one every 3 s. Kafka clients choose
 their own interval, so their limit is half of their session timeout."""
 WAIT_S = 1.0
-"""A revoked partition is normally released within this time."""
+"""A member is reported if it takes this long to release a revoked partition, or holds up a classic group's
+rebalance for this long.
+"""
 OPEN_S = 1.0
 """A transaction is reported if it has been open for this long."""
 RECENT_S = 600.0

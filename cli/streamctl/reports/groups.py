@@ -33,7 +33,10 @@ class PartitionLag:
     end: int | None
     has_leader: bool = True
     trailing_markers: int = 0
-    """Transaction markers after the last record. They have offsets, but there is nothing to read."""
+    """The number of transaction markers after the partition's last record.
+
+    They have offsets, but do not count as lag.
+    """
 
     @property
     def lag(self) -> int | None:

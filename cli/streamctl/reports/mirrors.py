@@ -12,7 +12,7 @@ _CALM_STATES = ("running", "copying", "promoted", "promoting", "creating")
 
 
 def summary_fields(link: MirrorStatus) -> dict[str, Any]:
-    """Return a link's entry in `mirror list -o json`."""
+    """Return the JSON fields of one mirror link for `mirror list`."""
     return {
         "name": link.name,
         "source": link.source,
@@ -23,7 +23,7 @@ def summary_fields(link: MirrorStatus) -> dict[str, Any]:
 
 
 def summary_table(links: Sequence[MirrorStatus]) -> Table:
-    """Return one row for each link."""
+    """Return a table with one row for each mirror link."""
     rows: list[list[Cell]] = [
         [
             each.name,
@@ -50,7 +50,9 @@ def status_fields(link: MirrorStatus) -> dict[str, Any]:
 
 
 def status_tables(link: MirrorStatus) -> list[Table]:
-    """Return the link's summary, its topics and, if there are any, the findings that need attention."""
+    """Return the tables of `mirror status`: the link's summary, its topics, and its problems if it
+    has any.
+    """
     rows: list[list[Cell]] = [
         [
             each.topic,
@@ -70,7 +72,9 @@ def status_tables(link: MirrorStatus) -> list[Table]:
 
 
 def findings(link: MirrorStatus) -> list[str]:
-    """Return a sentence for each error of a link, and for each thing that it has not copied."""
+    """Return a message for each problem of a mirror link: its errors, and the records, settings and group
+    offsets that it could not copy.
+    """
     found = list(link.errors)
     for topic in link.topics:
         name = topic.topic

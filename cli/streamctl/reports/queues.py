@@ -1,4 +1,6 @@
-"""Work queues: their counts, their workers, what holds them up, and their dead letters."""
+"""Reports on work queues: their job counts, their workers, why jobs are not moving, and their dead
+letters.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,10 @@ RETENTION_WARNING = 0.5
 
 
 class QueueView(NamedTuple):
-    """A queue at the time `now_ms`. `retention_ms` is its topic's, or None if unlimited or unknown."""
+    """A queue's state at the time `now_ms`.
+
+    `retention_ms` is the retention of the queue's topic, or None if it is unlimited or unknown.
+    """
 
     info: QueueInfo
     retention_ms: int | None
@@ -134,7 +139,9 @@ def queue_fields(view: QueueView) -> dict[str, object]:
 
 
 def queue_tables(view: QueueView) -> list[Table]:
-    """Return the summary and the definition, and then the workers, jobs and findings if there are any."""
+    """Return the tables of `queue describe`: the queue's summary and definition, and its workers, jobs and
+    problems if it has any.
+    """
     info, found = view.info, Table(("FINDING",), [(each,) for each in findings(view)])
     tables = (summary_table([info]), definition_table(info), workers_table(info), jobs_table(view), found)
     return [table for table in tables if table.rows]

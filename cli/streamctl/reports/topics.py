@@ -150,7 +150,7 @@ def _moves(partition: PartitionInfo) -> Iterator[str]:
 
 
 def settled_replicas(partition: PartitionInfo) -> int:
-    """Count the replicas, excluding those that are still being added."""
+    """Return the number of the partition's replicas, excluding those that a reassignment is still adding."""
     return len(partition.replicas) - len(partition.adding_replicas)
 
 

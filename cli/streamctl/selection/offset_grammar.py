@@ -31,7 +31,10 @@ _PLAIN_TIME = re.compile(r"\d{4}-\d\d-\d\d.*|(\d+(ms|[smhdw]))+")
 _NAMES = {"start": "start", "beginning": "start", "earliest": "start", "end": "end", "latest": "end"}
 MAX_OFFSET = 2**63 - 1
 _OTHER_UNITS = {"seconds": range(10**9, 10**10), "microseconds": range(10**15, 10**16)}
-"""The timestamps of the years 2001 to 2286 in each of these units."""
+"""The Unix times of the years 2001 to 2286 in seconds and in microseconds.
+
+A timestamp in one of these ranges was probably not meant as milliseconds.
+"""
 
 
 class OffsetSyntaxError(ValueError):

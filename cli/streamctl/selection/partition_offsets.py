@@ -38,7 +38,9 @@ class PartitionOffsets:
     at_ms: int | None = None
 
     def resolve(self, position: Position) -> int:
-        """Return the offset of a position of any kind."""
+        """Return the offset in this partition of a position, such as the start, a time or the last
+        N records.
+        """
         return resolve(position, log_start=self.earliest, end=self.latest, found=self.at_offset)
 
 

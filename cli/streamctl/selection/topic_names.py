@@ -34,7 +34,7 @@ def matching(names: Iterable[str], known: Sequence[str]) -> list[str]:
 
 
 def internal_topics(names: Collection[str]) -> set[str]:
-    """Pick the topics of the cluster itself, and those that Streams applications created for themselves."""
+    """Return those of `names` that are internal topics of the cluster or of a Streams application."""
     from streamkeep_common.topics import INTERNAL_PREFIX
 
     apps = [name.removesuffix(".about") for name in names if name.endswith(".about")]

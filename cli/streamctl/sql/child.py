@@ -30,7 +30,9 @@ _POLL_S = 0.05
 _REQUEST_TIMEOUT_MS = 10_000
 _MAX_ERROR_CHARACTERS = 4_000
 _OVERHEAD_BYTES = GIB
-"""Allowed beyond DuckDB's memory limit, which does not cover Python, thread stacks and large values."""
+"""The memory that the process may use beyond DuckDB's limit, which does not cover Python, thread stacks and
+large values.
+"""
 
 
 class Query:

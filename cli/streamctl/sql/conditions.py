@@ -21,7 +21,10 @@ from streamkeep.tables.topic_table import quoted
 
 _PROBE = "conditions (probe)"
 _KNOWN_NAMES = {*POSITIONS.names, "current_date", "current_timestamp"}
-"""The parser takes the last two for columns."""
+"""The names that a condition may use and still be evaluated without the topic's own columns.
+
+`current_date` and `current_timestamp` are listed because DuckDB's parser reports them as column names.
+"""
 
 Node = dict[str, Any]
 

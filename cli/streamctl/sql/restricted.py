@@ -23,9 +23,14 @@ MAX_RESULT_BYTES = 16 * MIB
 MAX_QUERY_CHARACTERS = 100_000
 
 _INHERITED = ("PYTHONPATH", "LD_LIBRARY_PATH", "SSL_CERT_FILE", "SSL_CERT_DIR")
-"""The only variables that the child inherits. It needs them to start and to verify certificates."""
+"""The only environment variables that the child process inherits.
+
+It needs them to start and to verify certificates.
+"""
 _SMALL_FOOTPRINT = {"ARROW_DEFAULT_MEMORY_POOL": "system", "OMP_NUM_THREADS": "1", "MALLOC_ARENA_MAX": "2"}
-"""Keeps libraries from reserving memory that they do not use, which would count against the limit."""
+"""Environment variables that stop libraries from reserving unused memory, which would count against the child
+process's memory limit.
+"""
 
 
 class Request(msgspec.Struct, frozen=True):

@@ -13,7 +13,10 @@ from streamkeep.connect.connectors.files.values import quote_non_finite, without
 Row = Sequence[str | None]
 
 _NEEDS_QUOTES = re.compile(r'[",;\t\r\n]|^\Z')
-"""Semicolons and tabs are included, because spreadsheets in some locales split at them."""
+"""Matches a CSV cell that must be quoted.
+
+Semicolons and tabs are included, because spreadsheets in some locales split cells at them.
+"""
 _STRING_OR_BARE_POINT = re.compile(r'"(?:[^"\\]++|\\.)*+"|(?<!\d)(\.)')
 _BARE_POINT = re.compile(r"\.(?<=[-\[,: ]\.)\d")
 _LINE_BREAKS = str.maketrans("\r\n", "  ")

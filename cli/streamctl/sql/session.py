@@ -29,11 +29,14 @@ _FETCH_ROWS = 2_048
 _MISSING_TABLE = re.compile(r"Table with name (.+?) does not exist(!| because schema)")
 _MISSING_FILE = re.compile(r'No files found that match the pattern "(.+)"')
 _STATUS_COLUMNS = (["Count"], ["Success"])
-"""The result of a statement that has no rows to show, such as COPY or SET."""
+"""The column names that DuckDB returns for a statement that has no rows to show, such as COPY or SET."""
 _SHOW_TABLES = re.compile(r"\s*show\s+(all\s+)?tables\s*;?\s*", re.IGNORECASE)
 _EXACT_NUMBER = re.compile(r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|DECIMAL\(\d+,\d+\)")
 _TOPIC_SCHEMA = "memory.streamkeep_topics"
-"""Has a view of each open topic. It is last in the search path, so that the user's own tables come first."""
+"""The DuckDB schema that holds a view of each topic in use.
+
+It is last in the search path, so that the user's own tables take precedence.
+"""
 _SYSTEM_VIEW_PREFIXES = ("duckdb_", "pg_", "pragma_", "sqlite_")
 _NOTHING_IMPLICIT: dict[str, Any] = {
     "autoinstall_known_extensions": False,
@@ -51,9 +54,14 @@ class Options:
     table_options: dict[str, Any] = field(default_factory=dict)
     """Keyword arguments for each TopicTable."""
     is_restricted: bool = False
-    """Accept only a single SELECT, which can reach no network and no file outside the spill folder."""
+    """Whether to accept only a single SELECT, and deny it the network and all files except DuckDB's temporary
+    ones.
+    """
     max_spill_bytes: int = 4 * GIB
-    """Applies only to a restricted session."""
+    """The limit on the temporary files that DuckDB writes when a query exceeds its memory.
+
+    It applies only to a restricted session.
+    """
 
 
 class Session:
@@ -79,12 +87,12 @@ class Session:
         self._database.close()
 
     def interrupt(self) -> None:
-        """Make the running statement fail, and all later reads of topics."""
+        """Make the running statement fail, and make all later reads of topics fail too."""
         self._cancel.set()
         self._database.interrupt()
 
     def stats(self) -> ScanStats:
-        """Return the totals over all topics."""
+        """Return the read statistics, summed over all topics that the session has opened."""
         each = [astuple(table.stats) for table in list(self._tables)]
         return ScanStats(*map(sum, zip(*each, strict=True)))
 
@@ -164,11 +172,12 @@ class Session:
                 raise CommandError(f"SQL ignores case, so one query cannot use both {topic} and {other}")
 
     def _open(self, topic: str, sql: str) -> duckdb.DuckDBPyRelation | None:
-        """Create the views through which the SQL statement can read a topic.
+        """Create the views through which the SQL statement can read a topic, inferring the topic's columns
+        from its records.
 
-        If a SELECT asks for only a few records, the columns are inferred from just those, and the statement's
-        relation is returned. Otherwise, or if the statement needs other columns or types, they are inferred
-        from the usual sample of the topic, and None is returned.
+        If the statement's conditions select only a few records, the columns are inferred from just those, and
+        the statement's DuckDB relation is returned. Otherwise, or if the statement does not fit those
+        columns, they are inferred from a sample of the whole topic, and None is returned.
         """
         self._check_case(topic, sql)
         table = self._table(topic, expected_filter=record_filter(self._database, sql, topic))
@@ -258,7 +267,10 @@ def _needs_quotes(topic: str) -> CommandError:
 
 
 def _extend_search_path(database: duckdb.DuckDBPyConnection) -> None:
-    """Append the topics to the search path, unless they are in it. A USE statement removes them."""
+    """Append the schema with the topics' views to DuckDB's search path, unless it is already there.
+
+    A USE statement resets that path.
+    """
     ((path,),) = database.execute("select current_setting('search_path')").fetchall()
     if _TOPIC_SCHEMA not in path:
         database.execute("set search_path = ?", [f"{path or 'memory.main'},{_TOPIC_SCHEMA}"])

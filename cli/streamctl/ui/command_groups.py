@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 WHOLE = 1_000
 """A length limit for command summaries that is high enough that click never truncates one."""
 COMPLETION_VARIABLE = "_STREAMCTL_COMPLETE"
-"""Set when a shell asks for completions, by the script that `completion` prints."""
+"""The environment variable that the shell completion script sets when it runs streamctl to get
+completions.
+"""
 
 
 class LazyCommand(NamedTuple):

@@ -13,9 +13,12 @@ from streamkeep_common.log_text import EscapingFormatter, log_to_stderr
 
 SDK_LOGGER = "streamkeep"
 OUTCOME = "failed: %s"
-"""The ending of the SDK's log message for failed records, which the command reports itself."""
+"""The suffix that identifies the SDK's log message about failed records.
+
+That message is not shown, because the command reports the failure itself.
+"""
 QUIET_S = 60.0
-"""A warning is shown again if it recurs after this long without an occurrence."""
+"""How long a warning must have been absent before it is shown again."""
 
 
 class Notes(logging.Handler):

@@ -23,7 +23,9 @@ from click.shell_completion import (
 )
 
 CUTS = frozenset("=:")
-"""The characters of COMP_WORDBREAKS that can occur inside streamctl's arguments."""
+"""The characters at which bash splits words for completion (COMP_WORDBREAKS) that can occur inside
+streamctl's arguments.
+"""
 
 _SPECIAL = re.compile(r"[^\w@%+=:,./-]")
 _SPECIAL_IN_QUOTES = re.compile(r"""['"\\$`!]""")

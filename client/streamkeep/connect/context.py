@@ -36,7 +36,7 @@ class Context:
     """The worker's restrictions. Call `check_code(program)` or `checked_file(path)` before using a program or
     path that a setting names."""
     routed: Callable[[str], str] = str
-    """Maps the name of a source's topic to the name that it has after the `route` transforms."""
+    """A function that returns the name that a source's topic has after the `route` transforms."""
     topics: tuple[str, ...] = ()
     """The topics that a sink's definition lists. Empty if it has a custom transform, which could change a
     record's topic."""
@@ -45,4 +45,7 @@ class Context:
     dead_letters: str = ""
     """The topic for rejected records, which a sink does not read even if it matches the pattern."""
     redact: Callable[[str], str] = str
-    """Removes secrets from a text. Errors, statuses and `logging` output are redacted automatically."""
+    """A function that removes secrets from a text.
+
+    Errors, statuses and `logging` output are redacted automatically.
+    """

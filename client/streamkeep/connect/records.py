@@ -63,8 +63,11 @@ class TopicSpec:
 
 
 class Partition(NamedTuple):
-    """A partition that a sink reads. `topic_id` is the topic's origin id: a mirror has the same one as its
-    source, and a topic that is deleted and created again has another."""
+    """A partition that a sink reads.
+
+    `topic_id` identifies the topic: a mirrored topic has the same id as its source, and a topic that is
+    deleted and created again has a new one.
+    """
 
     topic: str
     number: int

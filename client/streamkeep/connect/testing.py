@@ -159,7 +159,7 @@ class _Killer:
 
     def __init__(self, spared: set[_Wait], leftovers: AsyncExitStack) -> None:
         self.wait: _Wait | None = None
-        """The wait at which the task was killed, or None if it has not been."""
+        """The `await` at which the task was killed, or None if it has not been killed."""
         self._spared = spared
         self._leftovers = leftovers
         self._visits: Counter[tuple[tuple[str, int], ...]] = Counter()

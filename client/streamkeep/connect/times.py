@@ -28,8 +28,11 @@ _NANOSECONDS_IN = {
     "nanoseconds": 1,
 }
 _LIKELY_LARGER_UNIT = range(1000, 10**10)
-"""Numbers that need an explicit unit. As milliseconds they are within four months of 1970, but as seconds
-they reach the year 2286. Smaller numbers are placeholders, such as 0 and -1."""
+"""The numeric times that are ambiguous unless `time_format` gives their unit.
+
+As milliseconds they are within four months of 1970, but as seconds they reach the year 2286. Smaller numbers
+are placeholders, such as 0 and -1.
+"""
 _MAX_LENGTH = 200
 _MAX_DROPPED_ZEROS = 2
 _NUMBER = re.compile(r"-?\d+(\.\d+)?([eE][-+]?\d{1,2})?", re.ASCII)
@@ -56,8 +59,10 @@ _ISO = re.compile(
 _DATE_WITH_OFFSET = re.compile(r"^(\d{4}-\d\d-\d\d)(Z|[-+]\d\d:\d\d)$", re.ASCII)
 """A date with a UTC offset, as XML Schema writes it."""
 _COMMON_ISO = re.compile(r"\d{4}-\d\d-\d\d([T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:[0-5]\d)?)?", re.ASCII)
-"""The ISO 8601 forms that `fromisoformat` parses as a fast path. In other text it takes any digits for a
-date."""
+"""Matches the common ISO 8601 forms, which are parsed with the fast `fromisoformat`.
+
+Other text is not passed to that function, because it mistakes arbitrary digits for a date.
+"""
 _OUT_OF_RANGE = "is outside the years 1 to 9999"
 
 

@@ -32,7 +32,7 @@ class Aggregate(Generic[V_contra]):
     merge: Callable[[Any, Any], Any]
     result: Callable[[Any], Any]
     state_type: Callable[[Any], Any]
-    """Returns the type of the state, given the type of the inputs."""
+    """A function that returns the type of the aggregate's state, given the type of the aggregated values."""
     input_type: Any = None
 
 

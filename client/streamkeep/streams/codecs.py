@@ -40,11 +40,16 @@ class Codec:
     state."""
     fields: tuple[str, ...] = ()
     canonical: Callable[[bytes], bytes] | None = None
-    """Converts any serialization of a key to the bytes that `encode` gives. None if the key type has only one
-    serialization."""
+    """A function that converts any serialization of a key to the bytes that `encode` gives.
+
+    None if the key type has only one serialization.
+    """
     decode_json: Callable[[bytes], Any] | None = None
     variants: KeyVariants | None = None
-    """Set for key types whose equal values can serialize differently, such as Decimal 1.0 and 1.00."""
+    """Handles keys that are equal but can serialize differently, such as Decimal 1.0 and 1.00.
+
+    None if the type has no such keys.
+    """
     serializer: Serializer[Any] | None = None
     """The user's serializer, if the codec was made from one."""
 
@@ -115,8 +120,9 @@ def _has_models(kind: Any) -> bool:
 
 
 def _has_one_serialization(kind: Any) -> bool:
-    """Return whether a key type is so simple that equal keys always encode to the same JSON, with no
-    normalization. That is true of int and bool, and of tuples that contain only int, bool and str.
+    """Return whether a key type is so simple that equal keys always encode to the same JSON.
+
+    That is true of int and bool, and of tuples that contain only int, bool and str.
     """
     if get_origin(kind) is tuple and get_args(kind):
         return all(each in (str, ...) or _has_one_serialization(each) for each in get_args(kind))

@@ -547,8 +547,9 @@ class WindowTable(Generic[K, W]):
 
 
 def stored_in(topic: str, decode: Callable[[bytes], Any]) -> Reader:
-    """Return a function that reads a table: it looks up a key in this process's copy of `topic`, which is a
-    changelog or a global table's topic, and decodes the value.
+    """Return a function that looks up a key of a table and decodes its value.
+
+    The lookup reads this process's copy of `topic`, which is a changelog or a global table's topic.
     """
     return lambda fetch, key: skipping_none(decode)(fetch(topic, key))
 
@@ -608,8 +609,8 @@ def _add_sink(graph: Graph, source: Step, topic: str, key: Any, value: Any) -> N
 def _result_key(source: Step) -> Codec:
     """Return the codec with which `to` writes keys to an output topic.
 
-    If the stream was never rekeyed, its keys are written as they were read: a Decimal keeps its trailing
-    zeros, and a time keeps its UTC offset.
+    If the stream's keys were never changed by `key_by`, its keys are written as they were read: a Decimal
+    keeps its trailing zeros, and a time keeps its UTC offset.
     """
     keeps_keys = not source.is_table and all(each.role is not Role.REKEY for each in source.upstream())
     return replace(source.key, encode=encode_sorted) if keeps_keys and source.key.variants else source.key

@@ -41,7 +41,7 @@ _FACTORIES = (
 )
 _MICROSECOND = timedelta(microseconds=1)
 _FEW_ITEMS = 8
-"""Up to this length, a loop compares items faster than operations on whole lists do."""
+"""The length up to which comparing two lists item by item is faster than comparing them in bulk."""
 
 _TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
     int: (hex, lambda text: int(text, 16)),
@@ -63,7 +63,9 @@ _TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
 _PARSERS = {kind.__name__: parse for kind, (_, parse) in _TEXTS.items()}
 
 _subclasses: dict[str, type] = {}
-"""The undeclared enums and NamedTuples that have been written or read, by their full names."""
+"""The enum and NamedTuple classes that were found in stored values although no type declares them, by full
+class name.
+"""
 
 
 class UnstorableValueError(StateError):

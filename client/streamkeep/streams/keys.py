@@ -94,7 +94,7 @@ class KeyVariants:
 
     @property
     def can_conflict(self) -> bool:
-        """Return whether `serialize` can give different bytes for equal keys."""
+        """Return whether two equal keys can still be serialized to different bytes."""
         return self._stored is not None or bool(self.uncompared)
 
     def identity(self, data: bytes) -> bytes:
@@ -126,7 +126,7 @@ def _uncompared_fields(kind: Any) -> list[str]:
 
 
 def _compared(value: Any) -> Any:
-    """Return the parts of a key that `==` looks at."""
+    """Return the parts of a key that `==` compares, leaving out dataclass fields with `compare=False`."""
     if is_dataclass(value):
         return {each.name: _compared(getattr(value, each.name)) for each in fields(value) if each.compare}
     if is_record(type(value)):

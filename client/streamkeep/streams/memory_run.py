@@ -98,7 +98,7 @@ class MemoryRun(Queries):
         return bool(commit.offsets)
 
     def settle(self) -> None:
-        """Process and commit until all tasks have consumed all their input."""
+        """Process records and commit, until no task has any input left."""
         is_busy = True
         while is_busy:
             is_busy = False

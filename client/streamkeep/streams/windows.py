@@ -22,7 +22,7 @@ _DAY_MS = 86_400_000
 _LONGEST_DAY_MS = 32 * 3_600_000
 """An upper bound on the length of a calendar day: no time zone has had a longer one since 1970."""
 _CALENDAR_CYCLE_DAYS = 146_097
-"""The Gregorian calendar repeats every 400 years."""
+"""The number of days in 400 years, after which the Gregorian calendar repeats."""
 
 
 class Window(Struct, Generic[V]):

@@ -273,7 +273,7 @@ def verify(
 @pass_invocation
 @_connectors()
 def pause(invocation: Invocation, /, *, target: str) -> None:
-    """Halt a connector's tasks. They stay with their workers, and a `run` waits."""
+    """Pause a connector's tasks. They stay assigned to their workers, and a `connect run` process waits."""
     from streamctl.commands.connect import control
 
     control.set_wanted(invocation, control.name_of(target), "paused")
@@ -297,7 +297,7 @@ def resume(invocation: Invocation, /, *, target: str) -> None:
 @pass_invocation
 @_connectors()
 def stop(invocation: Invocation, /, *, target: str) -> None:
-    """Take a connector's tasks off their workers, or end its `run`. Its offsets stay."""
+    """Stop a connector's tasks and unassign them, or end its `connect run` process. Its offsets are kept."""
     from streamctl.commands.connect import control
 
     control.set_wanted(invocation, control.name_of(target), "stopped")

@@ -25,10 +25,13 @@ _logger = logging.getLogger(__name__)
 POLL_S = 2.0
 """The interval between checks for new topics and partitions."""
 DELETION_CHECKS, DELETION_CHECK_S = 3, 0.5
-"""How often, and at what interval, to check whether a topic was deleted. Some coordinators learn it late."""
+"""How many times, and at what interval, to check whether a topic was deleted.
+
+One check is not enough, because some coordinators learn of a deletion late.
+"""
 
 PartitionCounts = Callable[[], Awaitable[Mapping[str, int]]]
-"""Returns the number of partitions of each topic."""
+"""An async function that returns the number of partitions of each topic."""
 
 
 class PartitionDiscovery:

@@ -63,7 +63,9 @@ def demo(invocation: Invocation, /, *, streams: bool, console: bool) -> None:
 
 
 def show(invocation: Invocation, outcome: Outcome) -> None:
-    """Print the table of carriers, the broker failure and the result of the comparison."""
+    """Print the demo's results: the delays by airline, the effect of killing the broker, and whether any
+    record was lost.
+    """
     sent, read, broker_kill = len(outcome.sent), len(outcome.read), outcome.broker_kill
     carriers = [
         {
@@ -93,7 +95,7 @@ def show(invocation: Invocation, outcome: Outcome) -> None:
 
 
 def _tell(outcome: Outcome) -> None:
-    """Print the demo's summary, which follows the table of carriers."""
+    """Print the demo's summary, which follows the table of delays by airline."""
     sent, broker_kill = len(outcome.sent), outcome.broker_kill
     click.echo(
         f"\nAfter {broker_kill.sent_before:,} departures, broker {broker_kill.broker} was killed with -9."

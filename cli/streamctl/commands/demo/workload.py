@@ -16,8 +16,10 @@ from streamkeep_common.seams import Clock
 
 CHUNK_RECORDS = 250
 CHUNK_EVERY_S = 0.02
-"""The interval between chunks. Sending all flights then takes about two seconds, time enough to kill a
-broker."""
+"""The interval between two chunks of flight records.
+
+Sending all flights then takes about two seconds, which leaves time to kill a broker.
+"""
 
 GROUP = "departures"
 
@@ -31,7 +33,9 @@ POLL_S = 0.02
 
 @dataclass(slots=True)
 class BrokerKill:
-    """The demo's killing of a broker, and the times in seconds at which writes were acknowledged."""
+    """Records which broker the demo killed and when, and the times in seconds at which writes were
+    acknowledged.
+    """
 
     broker: int
     led_partitions: int

@@ -1,1 +1,1 @@
-"""`streamctl mirror`: links that copy topics to another cluster."""
+"""`streamctl mirror`: manage mirror links, each of which copies topics from one cluster to another."""

@@ -1,4 +1,6 @@
-"""The subcommands of `streamctl mirror` that run, show and delete links."""
+"""The subcommands of `streamctl mirror` that run, show and delete links, which copy topics between
+clusters.
+"""
 
 from __future__ import annotations
 
@@ -89,9 +91,10 @@ def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
 def status(invocation: Invocation, /, *, name: str, max_lag_s: float | None, watch_s: float | None) -> None:
     """Show a link's topics, lag and errors. Connect to the link's destination.
 
-    LAG is the age of the latest restore point that has been copied completely, so a failover loses nothing
-    older. It keeps growing while the link is stopped. HOLES counts the times that the source deleted records
-    before they were copied, and CUTS the times that a mirror was truncated or copied again.
+    A restore point is a consistent snapshot of the source's offsets. LAG is the age of the latest one whose
+    records have all been copied, so a failover loses nothing older. LAG keeps growing while the link is
+    stopped. HOLES counts the times that the source deleted records before they were copied, and CUTS the
+    times that a mirror was truncated or copied again.
     """
     from streamctl.reports.mirrors import status_fields, status_tables
 

@@ -1,4 +1,4 @@
-"""Loads link files for the `streamctl mirror` commands, and connects to the clusters that they name."""
+"""Loads the configuration files of mirror links, and connects to the clusters that they name."""
 
 from __future__ import annotations
 
@@ -20,14 +20,19 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def link_options(function: F) -> F:
-    """Add the FILE argument and the options of a command that takes its clusters from a link file."""
+    """Add the FILE argument and the options of a command that reads its clusters from a mirror link's
+    configuration file.
+    """
     file = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
     reverse = click.option("--reverse", is_flag=True, help="Exchange the file's source and destination.")
     return file(reverse(timeout_option(local_options(function))))
 
 
 def load_link(invocation: Invocation, file: Path, *, reverse: bool = False) -> LinkConfig:
-    """Read a link file, and look up the contexts that it names. Raises UsageError or CommandError."""
+    """Read a mirror link's configuration file, and look up the contexts (named clusters) that it refers to.
+
+    Raises UsageError or CommandError.
+    """
     from streamkeep.mirror.config import LinkConfig
 
     if flags := sorted(invocation.given & {"bootstrap", "context"} | invocation.security.keys()):
@@ -40,7 +45,10 @@ def load_link(invocation: Invocation, file: Path, *, reverse: bool = False) -> L
 
 @asynccontextmanager
 async def connected_to(invocation: Invocation, endpoint: Endpoint) -> AsyncIterator[Client]:
-    """Connect to one Streamkeep cluster of a link, with the command's timeout."""
+    """Connect to the source or destination cluster of a mirror link, with the command's timeout.
+
+    It must be a Streamkeep cluster.
+    """
     with usage_errors():
         client = endpoint.client(request_timeout_ms=round(invocation.request_timeout_s * 1_000))
     async with client:

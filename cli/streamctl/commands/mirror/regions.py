@@ -1,4 +1,4 @@
-"""The subcommands of `streamctl mirror` that move writers between the two clusters of a link."""
+"""The subcommands of `streamctl mirror` that move producers between the two clusters of a mirror link."""
 
 from __future__ import annotations
 
@@ -104,9 +104,10 @@ def switchover(
 def failover(invocation: Invocation, /, *, name: str, yes: bool, **options: Any) -> None:
     """Make a link's mirrors writable after the loss of its source. Connect to the link's destination.
 
-    Records that the link had not copied are lost until a failback. Transactions and group offsets go back to
-    the latest restore point, and committed records that this cuts are saved in TOPIC.diverged. The old source
-    is not stopped: keep clients away from it. If the command is interrupted, run it again.
+    Records that the link had not copied are lost until a failback. Transactions and group offsets are rolled
+    back to the latest restore point, a consistent snapshot of the source's offsets. Committed records that
+    the rollback truncates are saved in TOPIC.diverged. The old source is not stopped: keep clients away from
+    it. If the command is interrupted, run it again.
     """
     from streamctl.connection import ask
 
@@ -126,9 +127,9 @@ def failover(invocation: Invocation, /, *, name: str, yes: bool, **options: Any)
 def failback(invocation: Invocation, /, *, file: Path, reverse: bool, yes: bool, **options: Any) -> None:
     """After a failover, turn the recovered source's topics into mirrors of the destination's.
 
-    Committed records that only the source has are saved there in TOPIC.diverged, and then cut. Afterwards,
-    run the link with --reverse; `switchover --reverse` then brings the writers home. If the command is
-    interrupted, run it again.
+    Committed records that only the source has are saved there in TOPIC.diverged, and then truncated.
+    Afterwards, run the link with --reverse; `switchover --reverse` then moves the writers back to the source.
+    If the command is interrupted, run it again.
     """
     config = load_link(invocation, file, reverse=reverse)
     _check_not_kafka(config, "a failback")
@@ -165,7 +166,9 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
 
 
 def _run(invocation: Invocation, config: LinkConfig, work: Callable[[Admin], Awaitable[T]]) -> T:
-    """Run an operation with an admin of the link's destination."""
+    """Connect to the mirror link's destination cluster, call `work` with its admin client, and return the
+    result.
+    """
     from streamctl.ui.interrupts import run
     from streamctl.ui.sdk_log import showing_sdk_warnings
     from streamkeep.mirror.operations.steps import admin_of
@@ -179,7 +182,7 @@ def _run(invocation: Invocation, config: LinkConfig, work: Callable[[Admin], Awa
 
 
 def check_name(name: str) -> None:
-    """Raise UsageError unless `name` is a valid name for a link."""
+    """Raise UsageError unless `name` is a valid name for a mirror link."""
     from streamkeep.mirror.config import check_link_name
 
     if name.endswith(".toml"):
@@ -196,7 +199,10 @@ def _check_not_kafka(config: LinkConfig, what: str) -> None:
 def _confirm(
     invocation: Invocation, config: LinkConfig, question: str, options: dict[str, Any], *, yes: bool
 ) -> None:
-    """Ask for confirmation of a change to the link's source, more strictly if its context is dangerous."""
+    """Ask the user to confirm a change to the mirror link's source cluster.
+
+    If that cluster's context is marked as dangerous, the user must type its name.
+    """
     if options["dry_run"]:
         return
     if config.source.context:
@@ -212,7 +218,10 @@ def _direction(*, is_reversed: bool) -> str:
 
 
 def _show(invocation: Invocation, name: str, report: Report, outcome: str, options: dict[str, Any]) -> None:
-    """Print an operation's report. `outcome` says what the changed topics are afterwards."""
+    """Print the report of a switchover, failover or failback.
+
+    `outcome` describes the new state of the changed topics, such as "writable".
+    """
     from streamctl.formats.batch_text import moment
 
     dry_run = options["dry_run"]

@@ -1,4 +1,4 @@
-"""`streamctl mirror run`: one process of a link, with its log and its Prometheus endpoint."""
+"""`streamctl mirror run`: runs one process of a mirror link, with its logging and its Prometheus endpoint."""
 
 from __future__ import annotations
 
@@ -70,7 +70,10 @@ async def _serving_metrics(link: Link, address: str) -> AsyncIterator[None]:
 
 
 class LinkMetrics:
-    """The Prometheus metrics of a link. Every process exports the whole link's status, and its own bytes."""
+    """The Prometheus metrics of a mirror link.
+
+    Every process exports the status of the whole link, but counts only the bytes that it has copied itself.
+    """
 
     def __init__(self, metrics: Metrics, link: Link) -> None:
         self._link = link

@@ -22,7 +22,9 @@ POLL_S = 0.5
 """The minimum interval between polls of the moves in progress."""
 
 PAUSE_RATIO = 9
-"""The pause after a poll is this multiple of its duration, to limit the load on a large cluster."""
+"""The pause after a poll lasts this many times as long as the poll took, to limit the load on a large
+cluster.
+"""
 
 
 async def until_moved(

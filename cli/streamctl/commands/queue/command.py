@@ -156,9 +156,9 @@ def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
 def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> None:
     """Show a queue's jobs and workers, and why jobs are not moving.
 
-    BACKLOG has not been read yet, and LEASED is with workers. WAITING is for a retry, a delay or a free
-    worker, and BLOCKED for an earlier job with the same key. DEAD counts the dead letters that are neither
-    redriven nor discarded.
+    BACKLOG counts the jobs that have not been read yet, and LEASED those that workers hold. WAITING jobs wait
+    for a retry, a delay or a free worker, and BLOCKED jobs for an earlier job with the same key. DEAD counts
+    the dead letters that have been neither delivered again (`redrive`) nor discarded.
     """
     from streamctl.reports.queues import describe_queue, queue_fields, queue_tables
 
@@ -173,7 +173,7 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
 @cluster_options
 @pass_invocation
 def pause(invocation: Invocation, /, *, name: str) -> None:
-    """Stop handing out jobs. Those that workers hold run to their end."""
+    """Stop handing out jobs. Jobs that workers already hold run to completion."""
     from streamctl.connection import ask
 
     ask(invocation, lambda cluster: cluster.admin.pause_queue(name))

@@ -115,7 +115,8 @@ def show(invocation: Invocation, /, *, target: str, mermaid: bool) -> None:
 def lag(_invocation: Invocation, /, *, target: str, watch_s: float | None) -> None:
     """Show an application's lag, as `group lag` does for its consumer group.
 
-    APP is its name or MODULE:APP. In topics that end with .keyed, one record is a chunk of many.
+    APP is its name or MODULE:APP. In topics that end with .keyed, each record holds many of the application's
+    records.
     """
     click.get_current_context().invoke(group_lag, name=app_name(target), watch_s=watch_s)
 

@@ -34,7 +34,7 @@ _RESTART_WINDOW_S = 60.0
 class Report(msgspec.Struct):
     metrics: Metrics
     error: tuple[str, int] | None = None
-    """The message and exit code with which the child has failed."""
+    """The error message and exit code of the child process, if it has failed."""
 
 
 class Pool:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _STATES = ("empty", "ongoing", "prepare-commit", "prepare-abort", "complete-commit", "complete-abort")
 
 _Aborted = tuple[str | None, int, int]
-"""Transactional id, producer id and epoch."""
+"""Identifies an aborted transaction by its transactional id, producer id and producer epoch."""
 
 _NEEDED = "Detecting hanging transactions needs describe access to the cluster and to __transaction_state."
 _HIDDEN = f"Some transactions are open whose IDs may be hidden by ACLs. {_NEEDED}"

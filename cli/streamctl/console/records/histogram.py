@@ -16,7 +16,10 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 MAX_BARS = 48
 MAX_PARTITIONS = 6
-"""Each lookup makes a broker decode a batch, so wider topics are estimated from their largest partitions."""
+"""The most partitions that the histogram samples, because each lookup by time makes a broker decode a batch.
+
+A topic with more is estimated from its largest partitions.
+"""
 _CONCURRENT_CALLS = 8
 _MAX_TIME_MS = 253_402_300_799_000
 """The end of the year 9999, after which browsers cannot label an axis."""

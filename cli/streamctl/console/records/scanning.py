@@ -55,7 +55,7 @@ class Query(Struct, frozen=True):
 
 
 class Row(Struct, frozen=True):
-    """A record as a list shows it."""
+    """A record, formatted as one row of the console's list of records."""
 
     partition: int
     offset: int

@@ -20,7 +20,9 @@ _MAX_INDENT = 24
 _TOKEN = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|(\{\s*\}|\[\s*\]|[{}\[\],])|([^\s,\]}]+)')
 
 Token = tuple[str, str]
-"""A kind (name, string, literal, or "" for punctuation) and its text."""
+"""A piece of JSON text for syntax highlighting: its kind (name, string, literal, or "" for punctuation) and
+its text.
+"""
 
 
 def preview(data: bytes | None) -> str | None:

@@ -27,7 +27,10 @@ from streamkeep_common.limits import KIB, MAX_TRANSACTIONAL_ID
 MAX_OFFSET_BYTES = 512 * KIB
 
 OffsetKey = tuple[str, ...]
-"""The key of a stored offset: `(part,)`, or `(part, entry)` for incremental offsets."""
+"""The key of a source's stored offset: `(part,)`, where `part` names a part of the source's input.
+
+It is `(part, entry)` if the offset is a dict whose entries are stored separately.
+"""
 
 
 class OffsetStore:

@@ -35,7 +35,10 @@ def new_id(log: ControlLog) -> str:
 async def register(
     log: ControlLog, definition: Definition, *, runner: str = "", has_delete_hook: bool = True
 ) -> Entry:
-    """Create or update a connector, and return its entry. An existing connector keeps its id and offsets."""
+    """Create or update a connector, and return its record in the control topic.
+
+    An existing connector keeps its id and offsets.
+    """
     old = log.state.entry(definition.name)
     new = Entry(id=new_id(log), definition=definition, runner=runner, has_delete_hook=has_delete_hook)
     if old is None:
@@ -51,8 +54,10 @@ async def register(
 
 
 async def change(log: ControlLog, entry: Entry, wanted: Wanted) -> Entry:
-    """Set the connector's desired state, and return its new entry. Its tasks restart even if the state is the
-    same."""
+    """Set the connector's desired state, such as paused, and return its updated record in the control topic.
+
+    Its tasks restart even if the state is the same.
+    """
     name = entry.definition.name
     if entry.needs_cleanup and wanted not in (entry.wanted, "deleting"):
         raise _cleanup_pending(entry)

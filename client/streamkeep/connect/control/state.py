@@ -72,11 +72,16 @@ class Assignment(Struct, frozen=True):
     worker: str
     epoch: int
     revoked: bool = False
-    """Whether the worker must stop the task and report that it has stopped."""
+    """Whether the leader has revoked the assignment, so that the worker must stop the task and report that it
+    has stopped.
+    """
 
 
 class Status(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The status of a sink's task, or of one part of a source. The counters start at zero with the task."""
+    """The status of a sink's task, or of one part of a source's input.
+
+    The counters start at zero whenever the task starts.
+    """
 
     state: str
     part: str = ""

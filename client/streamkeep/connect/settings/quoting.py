@@ -21,8 +21,10 @@ _BEFORE_KEYWORD_VALUE: Final = re.compile(
 )
 _LIBPQ_KEYWORD: Final = re.compile(r"(^|\s)(host|hostaddr|dbname|user|service)\s*=")
 _SAFE_IN_USER_INFO: Final = "!$&'()*+,;="
-"""Characters left unescaped in a user name or password. RFC 3986 allows them, and leaving them makes them
-work with programs that do not decode their URL."""
+"""The characters that are not percent-encoded in a URL's user name or password.
+
+RFC 3986 allows them there, and programs that do not decode their URL need them unchanged.
+"""
 _PERCENT_ENCODED: Final = re.compile(r"([^%@]|%(?!00)[0-9A-Fa-f]{2})*")
 _ESCAPED_IN_QUOTES: Final = r"([^'\\]|\\['\\\s])*"
 _ESCAPED_WITHOUT_QUOTES: Final = rf"'{_ESCAPED_IN_QUOTES}'|(?!')([^\s\\]|\\['\\\s])+"

@@ -27,7 +27,10 @@ _PARAMETER_DELIMITER = re.compile(r"[\s&;']")
 _URL_DELIMITER = re.compile(r"[@/:?#&=,\[\]\s]")
 _MAX_CUT = 256
 _MIN_LENGTH = 4
-"""Shorter values are not redacted, because hiding a value such as "1" would garble every message."""
+"""The minimum length of a secret that is redacted.
+
+Hiding a value as short as "1" would garble every message.
+"""
 
 _in_use: WeakSet[Secrets] = WeakSet()
 

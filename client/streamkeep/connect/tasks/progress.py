@@ -1,4 +1,4 @@
-"""Keeps the status of a sink's task, or of one part of a source."""
+"""Tracks the status of a sink's task, or of one part of a source's input."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ _logger = get_logger(__name__)
 
 STALL_S = 60.0
 SETTLE_S = 3.0
-"""After a failure, a task with nothing to write counts as running once it has been open for this long."""
+"""How long a task that has failed must stay open, with nothing to write, before its state returns to
+"running".
+"""
 RETRY = RetryPolicy(first_wait_ms=500, max_wait_ms=30_000)
 MAX_TEXT = 4_000
 _MAX_RETRY_AFTER_S = 3_600.0
@@ -31,8 +33,10 @@ class Progress:
         self.offset: object = None
         self.records = self.bytes = self.rejected = self.attempts = 0
         self.lag: int | None = None
-        """A sink's lag in records. It includes those that wait for a batch to fill, so it cannot indicate a
-        stall."""
+        """A sink's lag in records.
+
+        It includes records that are waiting for a batch to fill, so it is not used to detect a stall.
+        """
         self.is_busy = True
         """Whether the task is starting or has something to write."""
         self.failed_partition: object = None
@@ -45,7 +49,10 @@ class Progress:
         self._failure: dict[str, Any] = {}
         self._opened_s: float | None = None
         self._idle_s = self._clock.monotonic()
-        """When the task last committed or had nothing to write."""
+        """The monotonic time at which the task last committed or had nothing to write.
+
+        Stalls are measured from it.
+        """
 
     def opened(self) -> None:
         self._opened_s, self.is_busy = self._clock.monotonic(), False

@@ -31,8 +31,11 @@ _NOT_CAUSED_BY_RECORDS = (Refused, Unavailable, OSError, MemoryError, Streamkeep
 _PERMANENT = (Refused, Rejected, InvalidSettingError, UnknownSettingError)
 
 _stopping: WeakSet[asyncio.Task[None]] = WeakSet()
-"""The asyncio tasks that `stop_tasks` is cancelling. `Task.cancelling` is unreliable for this: before Python
-3.13, a connector's failed TaskGroup can leave its count above zero."""
+"""The asyncio tasks that `stop_tasks` is cancelling.
+
+`Task.cancelling()` cannot identify them, because before Python 3.13 a connector's failed TaskGroup can leave
+it above zero.
+"""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -61,7 +61,9 @@ class SinkRun:
         self._metadata = SinkMetadata(runtime.job.id)
         self._layout = ""
         self._ends: dict[TopicPartition, int] = {}
-        """With `--once`, the end offset of each partition that is not yet fully written."""
+        """With `--once`, the end offset at which to stop, for each partition that the sink has not yet
+        written that far.
+        """
 
     async def run(self) -> None:
         async with AsyncExitStack() as stack:

@@ -44,10 +44,16 @@ class PartitionBuffer:
         self.partition = partition
         self.key = TopicPartition(partition.topic, partition.number)
         self.assignment = assignment
-        """A token for this assignment of the partition. It differs if the partition is lost and regained."""
+        """An object that identifies this assignment of the partition to the task.
+
+        If the task loses the partition and regains it, the new assignment has a different object.
+        """
         self.start = self.end = self.bytes = 0
         self.plan: SinkMetadata | None = None
-        """A range that an earlier task began to write, which must be written first."""
+        """The committed metadata of a write that an earlier task began but did not finish, or None.
+
+        That exact range of offsets must be written again first.
+        """
         self.records: list[Record] = []
         self.since_s = 0.0
 

@@ -1,4 +1,6 @@
-"""Reads one part of a source, and commits its records and offsets together."""
+"""Reads one part of a source's input (like a source partition in Kafka Connect), and commits its records and
+offsets together.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +62,7 @@ async def read_part(
 
 
 class PartReader:
-    """Reads one part of a source, and writes its records and offsets in transactions."""
+    """Reads one part of a source's input, and writes its records and offsets in transactions."""
 
     def __init__(
         self,
@@ -83,7 +85,10 @@ class PartReader:
         self._stored: dict[OffsetKey, Any] = {}
         self._transaction: Transaction[bytes, bytes] | None = None
         self._offsets: dict[OffsetKey, Any] = {}
-        """The offsets in the open transaction. The counters below also refer to that transaction."""
+        """The source offsets to commit with the open transaction.
+
+        The counters below also refer to that transaction.
+        """
         self._records = self._bytes = self._rejected = 0
 
     async def run(self, read_slot: AbstractAsyncContextManager[None]) -> None:
@@ -212,9 +217,10 @@ class ReadAhead:
                 await batches.aclose()
 
     async def take(self) -> list[Batch[Any]]:
-        """Wait for batches from the source, then remove and return the buffered ones. Trailing `partial`
-        batches stay in the buffer, unless it holds nothing else. Return an empty list when the source has
-        ended.
+        """Wait for batches from the source, then remove and return the buffered ones.
+
+        Batches at the end that are marked `partial` must commit with a later batch, so they stay in the
+        buffer unless it holds nothing else. Return an empty list when the source has ended.
         """
         while not self._batches and not self._has_ended:
             self._filled.clear()

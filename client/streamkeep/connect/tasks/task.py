@@ -20,7 +20,10 @@ from streamkeep.connect.tasks.source import read_part
 from streamkeep_common.errors import GroupNotEmptyError, UnknownGroupError
 
 MAX_PARTS = 1_000
-"""The maximum number of source parts per task. Each part needs its own transactional producer."""
+"""The maximum number of parts of a source's input that one task reads.
+
+Each part needs its own transactional producer.
+"""
 MAX_STATUSES = 30
 
 
@@ -79,8 +82,11 @@ class Task:
             await self._follow_parts(factory)
 
     async def _follow_parts(self, factory: Factory) -> None:
-        """Poll the source's list of parts, and keep a reader running for each part that belongs to this task.
-        The readers keep running if `parts` raises."""
+        """Periodically ask the source for the parts of its input, and keep a reader running for each part
+        that belongs to this task.
+
+        The readers keep running if the source's `parts` method raises.
+        """
         source = factory.create(self._progress.context)
         read_slot = self._read_slots = self._read_slots or asyncio.Semaphore(
             source.parallel_parts or MAX_PARTS

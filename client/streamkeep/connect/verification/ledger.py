@@ -43,7 +43,7 @@ from pairs p where in_table <> in_topic and not agrees(in_table, in_topic)
 
 DELETED: Digest = b""
 UNREADABLE: Digest = b"?"
-"""The digest of a record that no row can match."""
+"""The digest given to a record that cannot be read or converted to a row. It matches no row."""
 
 
 class Mismatch(NamedTuple):
@@ -51,8 +51,11 @@ class Mismatch(NamedTuple):
     in_table: bool
     in_topic: bool
     is_settled: bool
-    """Whether the difference is certain. It is not if the key has records after the table snapshot, because
-    compaction may then have removed the record that matches the row."""
+    """Whether the difference is certain.
+
+    It is uncertain if the key has records newer than the table snapshot, because compaction may then have
+    removed the record that matches the row.
+    """
 
     def kind(self, *, table_is_copy: bool) -> Kind:
         """Return whether the key is "stale", "extra" or "missing" in the connector's output."""

@@ -31,7 +31,10 @@ class ComparedTable(ABC):
     name: str
     topics: Sequence[str]
     offsets: Offsets
-    """Set by `scan`: the table reflects at least the records before these offsets."""
+    """The topic offsets that correspond to the table snapshot, set by `scan`.
+
+    The snapshot reflects at least the records before these offsets.
+    """
     notes: Sequence[str] = ()
     """Notes for the user about anything in the table's setup that may explain differences."""
 

@@ -26,15 +26,21 @@ PING, STOP = b'"ping"', b'"stop"'
 _PING_INTERVAL_S = 0.25
 _START_S = 60.0
 _SILENT_LEASES = 3
-"""How many times `lease_s` the worker waits for a reply before it kills the child. It waits longer than the
-child does, because a library may hold the child's GIL for seconds."""
+"""The worker kills a child process that has not replied for this many times the child's ping timeout
+(`lease_s`).
+
+The worker waits longer than the child does, because a library may hold the child's GIL for seconds.
+"""
 
 
 class Launch(msgspec.Struct, frozen=True):
     job: Job
     connection: Connection
     lease_s: float
-    """How long the child runs without a ping. After that, its task may have moved to another worker."""
+    """How long the child process keeps running without a ping from its worker.
+
+    It then stops, because its task may have moved to another worker.
+    """
     import_path: list[str]
     log_level: int
 

@@ -17,12 +17,14 @@ from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
 
 _TIMESTAMPED = b"\x01"
-"""The first byte of a stored state that is prefixed with the time of its key's latest record, as in steps
-with `expire_after`."""
+"""The marker byte that starts a stored aggregate if it includes the time of its key's latest record.
+
+Steps with `expire_after` store their state in that form.
+"""
 
 
 class TimestampedState(NamedTuple):
-    """An aggregate's state with `active`, the event time of its key's latest record."""
+    """An aggregate's state, stored with the event time of its key's latest record (`active`)."""
 
     active: int
     state: Any

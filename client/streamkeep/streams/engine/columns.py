@@ -31,16 +31,25 @@ class Columns(Struct):
     values: Sequence[Any]
     times: Sequence[int]
     watermarks: Sequence[int] | None = None
-    """The greatest event time that each record's source partition had reached when the record was read. It
-    decides whether the record is late, so lateness depends only on that partition's order. None if it equals
-    `times`."""
+    """Each record's watermark: the greatest event time that its source partition had reached when it was
+    read.
+
+    The watermark decides whether the record is late, so lateness depends only on that partition's order. None
+    if the watermarks equal `times`.
+    """
     headers: Sequence[Headers] | None = None
     origin: Origin | None = None
     rows: Sequence[int] | None = None
-    """The index of each record in `origin`. None if it is the record's own index."""
+    """Each record's index in the fetched batch that it came from (`origin`).
+
+    None if every record still has the same index as there.
+    """
     timestamps: Sequence[int] | None = None
-    """The timestamps of the records in `origin`. They are kept only for the tombstones of a table that takes
-    event time from its values, because a tombstone has no value."""
+    """The timestamps of the records as they were fetched.
+
+    They are kept only for a table that extracts event time from its values, because a tombstone has no value
+    and uses its timestamp instead.
+    """
 
     def __len__(self) -> int:
         return len(self.times)

@@ -40,13 +40,17 @@ class Environment:
     global_tables: Mapping[str, Backend]
     now_ms: Callable[[], int]
     map_async: Callable[[Callable[[Any], Any], Sequence[Any], int], tuple[list[Any], dict[int, Exception]]]
-    """Awaits a coroutine function for each value, up to a concurrency limit, and returns the results and the
-    exceptions by index."""
+    """A function that awaits a coroutine function for each value, up to a concurrency limit.
+
+    It returns the results, and the exceptions by index.
+    """
     on_skipped: Callable[[str], None]
     metrics: Metrics
     seen_keys: dict[Step, dict[bytes, bytes]] = field(default_factory=dict)
-    """For each step, the bytes of recently seen keys by `KeyVariants.identity`. It is used to detect equal
-    keys that are serialized differently."""
+    """For each step, the serialized keys that it has recently seen, indexed by a form that equal keys share.
+
+    This is used to detect equal keys that are serialized differently.
+    """
 
     def latest_time(self) -> int:
         """Return the current time plus `max_clock_skew`. A later event time counts as being in the future."""

@@ -53,7 +53,7 @@ class Input(Operator, ABC):
 
     @abstractmethod
     def add(self, batch: ConsumedBatch) -> None:
-        """Queue a batch."""
+        """Append a fetched batch to the queue of records to process."""
 
     @abstractmethod
     def span(self) -> tuple[int, int]:
@@ -81,10 +81,15 @@ class Source(Input):
         self.time = NO_TIME
         self.silent_ms = 0
         self.concatenates_batches = False
-        """Whether small queued batches are concatenated, because a later step (`map_async` or `map_batches`)
-        makes its calls one batch at a time."""
+        """Whether small fetched batches are concatenated before processing.
+
+        This helps a later `map_async` or `map_batches` step, which works on one batch at a time.
+        """
         self._head: Columns | None = None
-        """The first batch of the queue, decoded. Its records before `_done` are processed."""
+        """The first queued batch in decoded form, or None until it is decoded.
+
+        `_done` counts how many of its records have been processed.
+        """
         self._done = 0
         self._dropped: dict[int, Exception | None] = {}
         """The records to skip in the first queued batch, by index: the error for one that cannot be decoded,

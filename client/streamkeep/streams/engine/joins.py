@@ -32,7 +32,7 @@ Reader = Callable[[Fetch, bytes], Any]
 """A function that returns one table's decoded value for a key, or None."""
 
 MAX_HISTORY_BYTES = 32 * MIB
-"""The size limit for the old versions of a table's rows that one task keeps for one stream-table join."""
+"""The size limit for the old versions of table rows that one task keeps for one stream-table join."""
 
 _WARNING_INTERVAL_MS = 10_000
 
@@ -78,12 +78,13 @@ class GlobalLookup(Operator):
 class TableLookup(StatefulOperator):
     """Joins each record of a stream (side 0) with the table row (side 1) that was valid at the record's time.
 
-    The operator keeps old versions of rows, and drops the oldest when they exceed `MAX_HISTORY_BYTES`. This
-    step's event time marks where the remaining history begins. A record from before that time is joined with
-    the table as it was at that time.
+    The operator keeps old versions of rows, and drops the oldest when they exceed `MAX_HISTORY_BYTES`. A
+    record that is older than the remaining history is joined with the table as it was when that history
+    begins.
 
-    If the table is an aggregate, versions are dated and looked up by watermark instead of event time.
-    Watermarks never decrease, so an old version can be dropped as soon as the stream has passed it.
+    If the table is an aggregate, versions are stored and looked up by watermark (the event time that the
+    input had reached) instead of by their own time. Watermarks never decrease, so an old version can be
+    dropped as soon as the stream has passed it.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
@@ -96,12 +97,17 @@ class TableLookup(StatefulOperator):
         self._is_aggregate = not all(each.is_table for each in feeding)
         self._is_joined = any(each.role is Role.TABLE_JOIN for each in feeding)
         self.table_steps = [] if self._is_aggregate else feeding
-        """The steps that produce the table. Empty if it comes from an aggregate, whose rows have no event
-        times."""
+        """The steps that produce the table side of the join.
+
+        Empty if the table comes from an aggregation, whose rows have no event times.
+        """
         self.watermark_dated = NO_TIME
-        """The time up to which stored versions may come from an earlier release, which timestamped rows with
-        their watermarks and so possibly too late. An update in that range replaces later versions instead of
-        being inserted before them."""
+        """Row versions up to this time may have been stored by an earlier release, with timestamps that are
+        too late.
+
+        That release used each row's watermark as its timestamp. A table update up to this time therefore
+        replaces the key's later versions, instead of being inserted before them.
+        """
 
     def resume(self) -> None:
         self._history.resume()
@@ -143,7 +149,7 @@ class TableLookup(StatefulOperator):
         """Drop the old versions of table rows that no stream record can be joined with any more.
 
         If the history exceeds its size limit, drop more versions, oldest first, until it fits. Only versions
-        that were replaced at or before the timestamp `latest` may be dropped for that reason.
+        that were replaced at or before the timestamp `latest` may be dropped to save space.
         """
         if self.is_full():
             for time in self._history.drop_oldest(latest):

@@ -22,7 +22,7 @@ class Operator:
     that `merge` needs. `side` is the index of one of the step's inputs."""
 
     delay_ms = 0
-    """How far the timestamps of results still to be emitted may lag behind the input's watermark."""
+    """How far the timestamps of this operator's future results may lag behind its input's watermark."""
 
     def __init__(self, step: Step, context: Context) -> None:
         self.step = step
@@ -171,7 +171,9 @@ class StatefulOperator(Operator):
         return batch, keys
 
     def canonical_partials(self, partials: Iterable[Partial]) -> Iterable[Partial]:
-        """Return pre-aggregated results from a repartition topic with their keys converted to canonical JSON.
+        """Return pre-aggregated results from a repartition topic with their keys normalized, so that equal
+        keys have equal bytes.
+
         An upstream task that runs an earlier release may have serialized equal keys differently.
         """
         canonical = self.step.key.canonical

@@ -24,8 +24,12 @@ _watermark = itemgetter(3)
 
 
 class InOrder(StatefulOperator):
-    """Buffers records until event time reaches their watermarks, then emits them in that order. The store
-    holds sorted chunks of records, keyed by serial number."""
+    """Buffers records, and emits them in the order of their watermarks once this step's event time reaches
+    them.
+
+    A record's watermark is the event time that its source partition had reached at that record. The state
+    store holds the buffered records in sorted chunks, keyed by serial number.
+    """
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(RecordChunk))

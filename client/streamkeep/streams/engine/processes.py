@@ -43,10 +43,12 @@ class Stored(Struct, Generic[S], omit_defaults=True):
     state: S
     wake: int | None
     after_end: bool = False
-    """Whether the timer was set by another timer that fired at the end of an `until="end"` run, and the key
-    has had no record since."""
+    """Whether this timer was set by `on_timer` while an `until="end"` run was ending.
+
+    Such a timer does not fire at the end of a run, unless its key has had a record since.
+    """
     active: int | None = None
-    """The time of the key's latest record, if the step has an expiry."""
+    """The event time of the key's latest record, or None if the step has no `expire_after`."""
 
 
 class ProcessOperator(StatefulOperator):

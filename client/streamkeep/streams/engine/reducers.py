@@ -24,7 +24,11 @@ Fail = Callable[[Columns, int, Exception], None]
 _PLAIN = (int, float, str, bool, list, dict)
 
 _REJECTED_INFINITIES = {"least": (-inf,), "most": (inf,)}
-"""The inputs that would make a result infinite. The other aggregates reject both signs."""
+"""The infinite input values that the `least` and `most` aggregates reject, because the result would be
+infinite.
+
+The other aggregates reject infinities of both signs.
+"""
 
 
 class Reducer(ABC):
@@ -68,8 +72,10 @@ class Aggregation:
     reducer: Reducer
     window: WindowSpec | None = None
     emits_every_update: bool = False
-    """Whether to emit an update for every record instead of once per batch, as a stream that joins this table
-    requires."""
+    """Whether to emit an update for every record instead of once per batch.
+
+    A stream that is joined with the resulting table needs every update.
+    """
     expire_after_ms: int | None = None
 
 

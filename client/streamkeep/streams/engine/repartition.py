@@ -105,7 +105,11 @@ class CombiningSender(Sender):
         self._partials: dict[tuple[int, bytes], tuple[int, int, Any]] = {}
         self._deleted: set[bytes] = set()
         self._batches: list[tuple[Columns, list[bytes], set[int]]] = []
-        """Each input batch of a fold since the last commit, with its keys and late or failed indexes."""
+        """The input batches since the last commit, each with its encoded keys and the indexes of its late or
+        failed records.
+
+        They are kept so that a key's records can be sent individually if a fold deletes that key's state.
+        """
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)

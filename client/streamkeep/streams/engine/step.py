@@ -30,7 +30,7 @@ class Role(Enum):
     STREAM_JOIN = auto()
     TABLE_JOIN = auto()
     RETAIN = auto()
-    """Keeps the results of windows for queries."""
+    """A step that stores window results so that they can be queried."""
     SEND = auto()
     """Writes a repartition topic."""
     RECEIVE = auto()
@@ -63,8 +63,10 @@ class Step:
     topic: str = ""
     """The topic that the step reads or writes or, for a stateful step, its changelog topic."""
     traits: tuple[str, ...] = ()
-    """Properties of the stored state, such as "grace 5s", that a later version of the program must keep to
-    reuse it."""
+    """Descriptions of the step's stored state, such as "grace 5s".
+
+    A later version of the program can reuse the state only if these are unchanged.
+    """
     is_table: bool = False
 
     @property

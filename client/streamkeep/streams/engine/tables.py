@@ -33,8 +33,10 @@ class TableJoin(StatefulOperator):
     """Joins two tables, storing the left and right value of each key. `step.config` is a `Join`."""
 
     is_looked_up = False
-    """Whether a stream joins the resulting table. If so, a result's timestamp must not be earlier than that
-    of either input row."""
+    """Whether the resulting table is joined with a stream.
+
+    If so, a result's timestamp must not be earlier than that of either input row.
+    """
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(list[bytes | None]))

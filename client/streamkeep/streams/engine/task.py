@@ -49,8 +49,11 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     silent_ms: int = 0
     steps: dict[str, int] = msgspec.field(default_factory=dict)
     watermark_dated: int | None = None
-    """The saved `TableLookup.watermark_dated`. None if the task has no stream-table join, or if an earlier
-    release made the commit."""
+    """The time up to which a stream-table join's stored rows may have an earlier release's timestamps.
+
+    See `TableLookup.watermark_dated`. None if the task has no such join, or if an earlier release made the
+    commit.
+    """
 
 
 class StateChange(NamedTuple):
@@ -104,8 +107,10 @@ class Task:
         self.operators = _connect(spec.steps, self.context)
         inputs = [each for each in self.operators.values() if isinstance(each, Input)]
         self.inputs = sorted(inputs, key=lambda each: (not each.step.is_table, each.step.topic))
-        """The inputs, in the order in which they are processed when their event times are equal: tables
-        first."""
+        """The task's input partitions, with those of tables first.
+
+        When event times are equal, the inputs are processed in this order.
+        """
         self.sources = [each for each in self.inputs if isinstance(each, Source)]
         self._stateful = [each for each in self.operators.values() if isinstance(each, StatefulOperator)]
         self.retained = {

@@ -10,8 +10,10 @@ from typing import NamedTuple
 from streamkeep.streams.times import NO_TIME
 
 _ROUNDS = 2
-"""How many more idle watermarks each idle input must send before event time may pass it. The first to arrive
-after an event may have been sent before that event, but the second cannot."""
+"""How many more times every idle input must report that it is idle before event time advances without it.
+
+One report is not enough, because it may have been sent before the other inputs advanced.
+"""
 
 
 class Watermark(NamedTuple):

@@ -31,7 +31,10 @@ class Checkpoint(msgspec.Struct):
     offset: int = 0
     written_ms: int = 0
     cut_version: int = 0
-    """The changelog's `last_cut_version`, which changes when mirroring removes records from its end."""
+    """The changelog topic's `last_cut_version`, which changes whenever cluster mirroring truncates the topic.
+
+    After such a change, the local store may hold updates that the changelog has lost.
+    """
 
 
 class DiskBackend(ABC):

@@ -20,8 +20,12 @@ from streamkeep.topic_partition import TopicPartition
 
 _GROUP_POLL_S = 0.2
 _STALL_TIMEOUT_S = 3.0
-"""How long to wait for stalled group offsets to reach this process's end offsets before leaving anyway. Other
-processes may have started earlier and so stop at lower offsets. Leaving too early costs only parallelism."""
+"""How long a process waits to leave an `until="end"` run if the group's offsets stall short of its end
+offsets.
+
+They can stall because processes that started earlier stop at lower offsets. Leaving too early costs only
+parallelism.
+"""
 
 
 class Ending:

@@ -33,8 +33,11 @@ class _Copy(msgspec.Struct):
 
 
 class OffsetCopies:
-    """Reads and writes backup copies of the group's committed offsets. Each copy records its topic's origin
-    id, so it is valid for a mirror of that topic, but is ignored if the topic was deleted and recreated."""
+    """Reads and writes backup copies of the group's committed offsets.
+
+    Each copy records its topic's origin id (the topic id that a mirror shares with its source). It is
+    therefore valid for a mirror of that topic, but is ignored if the topic was deleted and recreated.
+    """
 
     def __init__(self, client: Client, app: str) -> None:
         self._client = client
@@ -45,7 +48,9 @@ class OffsetCopies:
         self, committed: Mapping[TopicPartition, CommittedOffset | None]
     ) -> dict[TopicPartition, CommittedOffset]:
         """Return the group's committed offsets, replacing expired ones with the copies that the application
-        keeps in `<app>.offsets`. Call this before writing new copies, because it looks up the origin ids.
+        keeps in `<app>.offsets`.
+
+        Call this before writing new copies, because it also looks up the topic ids that the copies record.
         """
         for each in committed:
             topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)

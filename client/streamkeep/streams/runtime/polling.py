@@ -14,8 +14,10 @@ from streamkeep.topic_partition import TopicPartition
 
 
 class Polled(NamedTuple):
-    """The result of a poll: either batches or a rebalance notice, after which the caller must call
-    `acknowledge`."""
+    """The result of a consumer poll: either fetched batches or a notice of a rebalance.
+
+    After handling a notice, the caller must call `acknowledge`.
+    """
 
     batches: Sequence[ConsumedBatch]
     notice: Notice | None
@@ -52,7 +54,9 @@ async def poll(member: Member, wanted: Collection[TopicPartition], timeout_s: fl
 
 
 async def acknowledge(member: Member) -> None:
-    """Report that the tasks have handled the last rebalance notice."""
+    """Tell the consumer that the tasks have handled the rebalance that `poll` last reported, so that it can
+    proceed.
+    """
     member.end_notice()
 
 

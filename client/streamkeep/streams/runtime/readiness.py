@@ -13,8 +13,10 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_proto.v1.groups_pb2 import MemberInfo
 
 _SETTLE_S = 3.0
-"""How long a new member waits before assuming that the tasks it lacks belong to other processes. It gets its
-own tasks only after their previous owners have released them."""
+"""How long a process waits after joining its group before it assumes that the tasks it lacks run elsewhere.
+
+It gets its own tasks only after their previous owners have released them.
+"""
 _MEMBER_CHECK_S = 0.5
 
 
@@ -25,12 +27,13 @@ class Readiness:
 
     def __init__(self, layout: Layout, now_s: float) -> None:
         self.is_joining = True
-        """Whether the process is outside its group, or has partitions whose tasks it has not begun to
-        restore."""
+        """Whether the process is not in its consumer group, or has partitions whose tasks it has not begun to
+        restore.
+        """
         self._task_count = len(layout.tasks)
         self._partitions = {each for spec in layout.tasks for each in spec.inputs}
         self._topics = ["", *(step.topic for step in layout.graph.steps if step.role in STATEFUL)]
-        """The changelog topics, plus "" so that an application without any also waits for its tasks."""
+        """The changelog topics, plus "", which makes a stateless application wait for its tasks too."""
         self._tables = {
             step.inputs[0].topic: step.topic for step in layout.graph.steps if step.role is Role.TABLE
         }
@@ -40,8 +43,10 @@ class Readiness:
         self._running: Sequence[TaskSpec] = ()
         self._restoring: Sequence[TaskSpec] = ()
         self._loading: dict[TopicPartition, int | None] = {}
-        """The table partitions that are still on their initial load, each with its end offset from when its
-        task started."""
+        """The input partitions of tables that are still being loaded for the first time.
+
+        Each maps to the end offset that completes the load, or to None until that offset is known.
+        """
 
     def set_tasks(self, running: Sequence[TaskSpec], restoring: Sequence[TaskSpec]) -> None:
         before = {each for spec in self._running for each in spec.inputs}

@@ -157,8 +157,10 @@ class Session:
         self._unacknowledged += [await self._send(self._plain, write) for write in writes]
 
     async def commit(self, commit: Commit) -> list[int]:
-        """Commit output records, state changes and offsets. Return, for each state change, the changelog
-        offset that follows it. That offset is 0 for in-memory stores, which do not track it.
+        """Commit output records, state changes and offsets.
+
+        For each state store that changed, return the changelog offset after its changes. That offset is 0 for
+        in-memory stores, which do not track it.
         """
         if self._transactional is None:
             await self.write_ahead(commit.writes)

@@ -26,13 +26,15 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _TURN_S = 0.05
-"""The longest wait for records, and roughly the longest time between two polls."""
+"""The longest wait for records in a poll, and roughly the longest time spent processing between two polls."""
 _RESTORE_POLL_S = 0.005
 _MAX_RESEND_INTERVAL_MS = 500
 _MAX_POSTPONEMENT_S = 1.0
 _WORK_PER_COMMIT = 9
-"""The ratio of processing time to commit time during a backlog, so that commits take about a tenth at
-most."""
+"""During a backlog, the next commit is postponed by up to this many times the duration of the last one.
+
+Commits then take about a tenth of the time.
+"""
 
 
 def on_loop(work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs) -> T:

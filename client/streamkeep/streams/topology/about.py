@@ -25,9 +25,12 @@ class InternalTopic(Struct):
     step: str
     traits: list[str]
     copies: list[str]
-    """For a join, the changelog topics of the input tables whose rows it copies into its own store."""
+    """For a join, the changelog topics of the input tables whose rows the join copies into its own store."""
     fields: list[str] | None = None
-    """The paths of all fields in the state, at any depth. None for a step that an earlier release created."""
+    """The dotted paths of all fields in the step's state, at any depth.
+
+    None if an earlier release, which did not record them, created the step.
+    """
 
 
 class About(Struct):
@@ -42,8 +45,10 @@ class About(Struct):
     text: str
     mermaid: str
     keys_as_written: bool | None = None
-    """Whether keys keep their trailing zeros and UTC offsets instead of being normalized. None if an earlier
-    release wrote the record."""
+    """Whether keys keep a Decimal's trailing zeros and a time's UTC offset, instead of being normalized.
+
+    None if an earlier release wrote this description.
+    """
 
     @property
     def fingerprint(self) -> str:

@@ -24,7 +24,10 @@ class Graph:
         self.global_topics: dict[str, Codec] = {}
         """The topics of the tables with `everywhere=True`, and the codecs of their keys."""
         self.queries: Queries | None = None
-        """Reads committed state while the application runs or is tested."""
+        """The object that answers queries of committed state.
+
+        None unless the application is running or being tested.
+        """
 
     @property
     def output_topics(self) -> set[str]:

@@ -78,9 +78,10 @@ class _Planner:
         return self.graph.add(receiver)
 
     def _combines(self, step: Step) -> bool:
-        """Return whether an aggregation's input can be pre-aggregated before it is repartitioned. That is
-        impossible if the step needs individual records, for example to output late records or because a
-        stream is joined with its table.
+        """Return whether an aggregation's input can be pre-aggregated before it is repartitioned.
+
+        That is impossible if the step needs individual records, for example to output late records or because
+        its result is joined with a stream.
         """
         config = step.config
         return (

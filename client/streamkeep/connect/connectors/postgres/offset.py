@@ -13,8 +13,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 JsonOffset: TypeAlias = dict[str, Any]
-"""The offset as stored: one entry for the WAL position and one per topic. A commit writes only the changed
-entries, so its size does not grow with the number of tables."""
+"""The source's offset in its stored form: one entry for the WAL position, and one for each topic.
+
+A commit writes only the changed entries, so its size does not grow with the number of tables.
+"""
 POSITION = "position"
 UNKNOWN = 0
 
@@ -43,7 +45,10 @@ class Table(Struct, frozen=True, omit_defaults=True):
 
 
 class Heap(NamedTuple):
-    """The storage of a table or partition. A field is UNKNOWN until the next catalog lookup fills it in."""
+    """Identifies the data file of a table or partition, so that a rewrite or a reattachment can be detected.
+
+    A field is UNKNOWN until the next catalog lookup fills it in.
+    """
 
     oid: int
     filenode: int
@@ -70,7 +75,7 @@ class Fingerprint(Struct, frozen=True):
 
 
 class Captured(Struct, frozen=True, omit_defaults=True):
-    """A table whose changes are written to its topic."""
+    """The replication state of one table whose changes are written to its topic."""
 
     table: Table
     copied_to: tuple[str, ...] | None = None
@@ -78,9 +83,15 @@ class Captured(Struct, frozen=True, omit_defaults=True):
     the copy is complete. Streamed changes to rows after that key are skipped, because the copy will read
     those rows."""
     fingerprint: Fingerprint | None = None
-    """The table's last known catalog state. Offsets of earlier releases have None until the next lookup."""
+    """The last known summary of the table's catalog entries.
+
+    In an offset that an earlier release stored, it is None until the catalog is next read.
+    """
     keeps_old_rows: bool = False
-    """Whether the unfinished copy leaves the topic's existing rows in place. If so, no change is skipped."""
+    """Whether an unfinished copy of the table leaves the topic's existing rows in place.
+
+    If so, streamed changes are written even for rows that the copy has not reached.
+    """
 
 
 class Origin(Struct, frozen=True):
@@ -101,7 +112,11 @@ class Offset(Struct, frozen=True, omit_defaults=True):
     """The WAL position. Every transaction that committed before it has been written to the topics."""
     captured: tuple[Captured, ...] = ()
     piece: tuple[int, int] | None = None
-    """If a large transaction is only partly written, its commit LSN and the number of changes written."""
+    """The commit LSN of a large transaction that is only partly written, and how many of its changes are
+    written.
+
+    None if there is no such transaction.
+    """
 
 
 def load_offset(entries: JsonOffset) -> Offset:

@@ -83,8 +83,9 @@ class CapturedTable(ComparedTable):
             self._lsn = await self._flushed_up_to(written_lsn)
 
     async def changes(self, records: Sequence[Record]) -> list[Change]:
-        """Return the key and value hash of each record, skipping records that another table wrote to the
-        topic."""
+        """Return the key and a hash of the value for each record, skipping records that came from another
+        table.
+        """
         name, _ = signature = self._format.signature(self._table)
         return [
             Change(each.key or b"", self._digest(each.value), each)

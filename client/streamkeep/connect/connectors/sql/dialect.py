@@ -98,9 +98,9 @@ class Dialect:
         # A plain key cannot tell 42 from "42", so in a column without a type it names either.
         if table.columns[table.key[0]].kind != "untyped":
             raise Rejected(
-                f"the tombstone's key names no row of the table {table.name} as it is, but the value "
-                'inside it does; set key_format to "json" for keys in quotes, to "object" for objects with '
-                f'the member {table.key[0]!r}, or to "value" to take keys as they are'
+                f"the tombstone's key matches a row of the table {table.name} only after its quotes or "
+                'enclosing object are removed; set key_format to "json" for keys in quotes, to "object" for '
+                f'objects with the member {table.key[0]!r}, or to "value" to take keys as they are'
             )
 
     def _delete_row(self, table: Table, key: Sequence[object]) -> int:

@@ -137,8 +137,10 @@ class _Traits(NamedTuple):
     identities: list[str]
     """Columns outside the key that are GENERATED ALWAYS AS IDENTITY, which UPDATE cannot set."""
     key_casts: list[str]
-    """The SQL cast for each key column, if needed to round a key as the column does or to type a
-    composite."""
+    """The SQL cast to apply to the parameter for each key column, or "" if none is needed.
+
+    A cast rounds the value as the column would, or gives a composite value its type.
+    """
 
     @property
     def allows_on_conflict(self) -> bool:

@@ -78,8 +78,10 @@ class SinkTable(ComparedTable):
         self._thread = thread
         self._ids: dict[TopicPartition, tuple[str, int]] = {}
         self._initial_ends: Offsets | None = None
-        """The topics' end offsets when verification began. A record before them that the sink has not written
-        counts as a difference."""
+        """The topics' end offsets when verification began.
+
+        The sink is expected to have written every record before these offsets.
+        """
 
     async def backlog(self) -> Offsets | None:
         ends_at_start = await self._initial_end_offsets()

@@ -42,9 +42,9 @@ class Airbyte(Protocol):
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:
         """Start a run of the Airbyte source, and return the state to pass to it.
 
-        A stream that sends no state during the run keeps its previous state. A full-refresh stream gets its
-        state only if the run `resumes` an unfinished one. After a finished run, that state would make the
-        source read nothing.
+        A stream that sends no state during the run keeps its previous state. The state of a full-refresh
+        stream is passed on only if `resumes` is true, meaning that the previous run did not finish. After a
+        finished run, that state would make the source read nothing.
         """
         streams = {_name(each["stream"]): each for each in catalog["streams"]}
         self._keys = {name: each.get("primary_key") or [] for name, each in streams.items()}
@@ -57,8 +57,11 @@ class Airbyte(Protocol):
         return encode(stored).decode() if stored else None
 
     def parse(self, line: bytes) -> Row | State | None:
-        """Parse one line of output. Return a Row for RECORD, a State for STATE, and None for other
-        messages."""
+        """Parse one line of an Airbyte source's output.
+
+        Return the record for a RECORD message, the source's complete state for a STATE message, and None for
+        any other message.
+        """
         message = decode_message(line)
         match message["type"]:
             case "RECORD":

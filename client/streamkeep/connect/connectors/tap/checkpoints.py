@@ -21,14 +21,18 @@ _RECORD_OVERHEAD_BYTES = 200
 
 
 class Offset(TypedDict):
-    """The tap source's offset: the tap's last state, and the time at which the run finished, if it did."""
+    """The tap source's offset: the last state (resume position) that the tap reported, and when its run
+    finished, if it did.
+    """
 
     state: str | None
     finished_ms: int | None
 
 
 class Checkpoints:
-    """Turns the output lines of one run of a tap into batches."""
+    """Groups the output of one run of a tap into batches of records, each with the offset from which to
+    resume.
+    """
 
     def __init__(self, protocol: Protocol, prefix: str, state: str | None, max_bytes: int) -> None:
         self._protocol = protocol
@@ -41,8 +45,11 @@ class Checkpoints:
         self._bytes = 0
 
     def add(self, line: bytes) -> Batch[Offset] | None:
-        """Buffer a line of output. Return a batch if it is a STATE message or the buffer is full, or else
-        None."""
+        """Parse a line of the tap's output, and buffer its record.
+
+        Return the buffered records as a batch if the line is a STATE message or the buffer is full, and None
+        otherwise.
+        """
         match self._parse(line):
             case State(text):
                 self._state = text
@@ -53,7 +60,9 @@ class Checkpoints:
         return self.flush() if self._bytes >= self._max_bytes else None
 
     def flush(self, finished_ms: int | None = None) -> Batch[Offset]:
-        """Empty the buffer into a batch whose offset holds the tap's last state."""
+        """Remove the buffered records, and return them as a batch whose offset holds the last state that the
+        tap reported.
+        """
         batch = Batch(
             self._records, Offset(state=self._state, finished_ms=finished_ms), rejected=self._rejected
         )

@@ -1,4 +1,8 @@
-"""The interface and helpers that the Singer and Airbyte protocols share. No I/O."""
+"""The interface and helpers for reading taps: external programs that extract data, and speak the Singer or
+Airbyte protocol.
+
+No I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from streamkeep.connect.connectors.files.values import decode_object, quote_non_
 
 
 class Row(NamedTuple):
-    """A RECORD message."""
+    """One record that a tap has extracted, parsed from a RECORD message."""
 
     stream: str
     value: bytes
@@ -23,14 +27,20 @@ class Row(NamedTuple):
 
 
 class State(NamedTuple):
-    """A tap's complete state after a STATE message. It is JSON text, so that cursors keep all their
-    digits."""
+    """The position from which a tap can resume, as of its latest STATE message.
+
+    It is kept as JSON text, so that numbers keep all their digits.
+    """
 
     text: str
 
 
 class Protocol(ABC):
-    """The protocol that a tap speaks, Singer or Airbyte: its arguments, catalog and messages during a run."""
+    """The protocol of a tap (an external program that extracts data), either Singer or Airbyte.
+
+    It defines the tap's command-line arguments, builds the catalog of streams to read, and parses the tap's
+    output.
+    """
 
     discover_arguments: ClassVar[Sequence[str]]
     read_arguments: ClassVar[Sequence[str]]
@@ -38,18 +48,26 @@ class Protocol(ABC):
 
     @abstractmethod
     def select(self, discovered: bytes, streams: Sequence[str]) -> Any:
-        """Build a catalog from the tap's discovery output that selects `streams`, or all streams if it is
-        empty."""
+        """Return a catalog that tells the tap to read `streams`, or all of its streams if `streams` is empty.
+
+        `discovered` is the tap's own list of its streams, as it prints it in discovery mode.
+        """
 
     @abstractmethod
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:
-        """Start a run, and return the state to pass to the tap, given the stored `state`. `resumes` is true
-        if the previous run did not finish."""
+        """Prepare for a run of the tap, and return the state (resume position) to pass to it.
+
+        `state` is the state that the previous run stored. `resumes` is true if that run did not finish.
+        """
 
     @abstractmethod
     def parse(self, line: bytes) -> Row | State | None:
-        """Parse one line of output. Return a Row for RECORD, a State for STATE, and None for other messages.
-        Raises one of MALFORMED for a message that violates the protocol."""
+        """Parse one line of the tap's standard output, which holds one JSON message.
+
+        Return a `Row` if the message carries an extracted record, a `State` if it reports the position from
+        which the tap can resume, and None otherwise. Raises one of the exceptions in `MALFORMED` if the
+        message violates the protocol.
+        """
 
     def failure(self, line: bytes) -> str | None:  # noqa: ARG002
         """Return the error that a line of the tap's output reports, or None."""
@@ -65,7 +83,9 @@ def decode_message(line: bytes) -> dict[str, Any]:
 
 
 def decode_verbatim(data: bytes) -> Any:
-    """Parse a state or catalog so that it can be passed back to the tap unchanged, even with a bare NaN."""
+    """Parse a tap's state or catalog JSON so that it can be passed back unchanged, with all its digits and
+    any unquoted NaN.
+    """
     return json.loads(data, parse_float=Decimal, parse_constant=lambda word: msgspec.Raw(word.encode()))
 
 

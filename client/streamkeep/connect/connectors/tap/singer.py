@@ -41,8 +41,11 @@ class Singer(Protocol):
         return state
 
     def parse(self, line: bytes) -> Row | State | None:
-        """Parse one line of output. Return a Row for RECORD, a State for STATE, and None for other
-        messages."""
+        """Parse one line of a Singer tap's output.
+
+        Return the record for a RECORD message, the tap's resume position for a STATE message, and None for
+        any other message.
+        """
         message = decode_message(line)
         match message["type"].upper():
             case "RECORD":

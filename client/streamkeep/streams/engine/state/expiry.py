@@ -17,7 +17,9 @@ class Expiry:
         self._active: dict[bytes, int] = {}
         self._deadlines = Timers()
         self._undated: dict[bytes, None] = {}
-        """The keys that were stored before the step had an expiry."""
+        """The keys that have no expiry time yet, because they were stored before `expire_after` was added to
+        the step.
+        """
 
     def __len__(self) -> int:
         return len(self._active)

@@ -17,11 +17,16 @@ Version: TypeAlias = tuple[int, bytes | None]
 was deleted or filtered out."""
 
 RESERVED = b"\xff\x00streamkeep\x00\xff"
-"""The prefix of the store keys that are not record keys."""
+"""The prefix of the state store keys that hold internal data, which sets them apart from the keys
+of records.
+"""
 
 _REJECTED = RESERVED + b"\x00"
-"""The prefix of store keys, followed by a time and a key, that mark a version as filtered out instead of
-deleted. It cannot clash with a page's key, because no encoded page bound begins with a zero byte."""
+"""The prefix of the store keys that mark a row version as rejected by a filter rather than deleted.
+
+The version's time and the row's key follow the prefix. Other internal keys never have a zero byte in this
+position, so they cannot clash.
+"""
 
 _PAGE_BYTES = 4 * KIB
 _VERSION_OVERHEAD_BYTES = 64
@@ -33,21 +38,23 @@ class History:
     """Stores the past versions of a table's rows, for stream-table joins.
 
     A key's versions are sorted by time and split into pages, which keeps each changelog record small. The
-    newest page is stored under the row's key. Each older page is stored under the key plus a timestamp, its
-    bound, which separates it from the next page. All versions in a page are earlier than its bound.
+    newest page is stored under the row's key. Each older page is stored under the key plus a timestamp,
+    called its bound, that is later than all versions in the page and separates it from the next page.
     """
 
     def __init__(self, store: Store) -> None:
         self.superseded_bytes = 0
-        """The size of all versions except the newest of each key."""
+        """The total size of the old row versions, which are all except the newest of each key."""
         self._store = store
         self._bounds: dict[bytes, list[int]] = {}
         self._deletions: dict[bytes, list[int]] = {}
         self._second_versions = Timers()
-        """The time at which each key's oldest version is superseded."""
+        """For each key with several versions, the time at which its oldest version was replaced by
+        the next.
+        """
 
     def resume(self) -> None:
-        """Rebuild the indexes from the store."""
+        """Rebuild the in-memory indexes of row versions from the restored state store."""
         to_index = set()
         for stored, page in self._store.committed_items():
             if stored.startswith(_REJECTED):
@@ -146,7 +153,7 @@ class History:
         self._index(key)
 
     def _remove(self, key: bytes, first: int, last: int) -> None:
-        """Remove the versions in a range of times, both ends included."""
+        """Remove the key's row versions whose times are from `first` to `last`, both included."""
         for number in range(self._page_of(key, last), self._page_of(key, first) - 1, -1):
             page = self._read(key, number)
             kept = [each for each in page if not first <= _since(each) <= last]

@@ -21,7 +21,7 @@ class LatestRows:
         self.rows = MemoryBackend()
         self._canonical = canonical
         self._origins: dict[bytes, tuple[int, int]] = {}
-        """The partition and timestamp of each key's winning record."""
+        """For each key, the partition and timestamp of the record that supplied its current value."""
         self._deleted: set[bytes] = set()
 
     def apply(

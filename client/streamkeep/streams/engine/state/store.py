@@ -23,7 +23,7 @@ class Backend(Protocol):
 
     @property
     def offset(self) -> int:
-        """The changelog offset from which a restore resumes."""
+        """The offset in the changelog from which to continue restoring this store."""
 
     def get(self, key: bytes, /) -> bytes | None: ...
 

@@ -23,8 +23,10 @@ class RetainedWindows(StatefulOperator):
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, step.value)
         self._committed_ends: dict[bytes, list[int]] = {}
-        """The sorted end times of each key's committed windows, which queries search. `_windows` also
-        includes uncommitted ones."""
+        """For each key, the sorted end times of its committed windows.
+
+        Queries search these, whereas `_windows` also includes uncommitted windows.
+        """
 
     def resume(self) -> None:
         self._windows = Timeline(self.store)
@@ -41,8 +43,9 @@ class RetainedWindows(StatefulOperator):
         self._windows.expire(time - self.step.config)
 
     def index(self, changes: Changes) -> None:
-        """Update the index that queries use, after these changes were committed and written to the
-        backend."""
+        """Update the index of windows that queries use, after `changes` were committed and written to the
+        local store.
+        """
         for stored, data in changes.items():
             end, key = split_timed_key(stored)
             ends = self._committed_ends.setdefault(key, [])

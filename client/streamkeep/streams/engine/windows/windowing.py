@@ -42,7 +42,9 @@ class WindowOperator(StatefulOperator, ABC):
         """
 
     def close_future(self) -> None:
-        """Emit and delete the windows that are still open, without advancing event time."""
+        """Emit and delete all windows that are still open at the end of the input, without advancing event
+        time.
+        """
         self.on_time(END_OF_TIME)
 
     def finish(self) -> None:

@@ -23,8 +23,11 @@ from streamkeep_common.limits import KIB, MIB
 
 GZIP_ERRORS = (EOFError, zlib.error, gzip.BadGzipFile)
 FULL_CHECK_BYTES = 16 * MIB
-"""When a file grows after more than this was read, only the tail of what was read is verified. Verifying all
-of it after every append would take quadratic time."""
+"""The number of bytes read from a file above which only the last part is checked for changes when the file
+grows.
+
+Checking everything after every append would take quadratic time.
+"""
 _TAIL_BYTES = 64 * KIB
 _RELATIONS: tuple[Callable[[File | Progress], Hashable], ...] = (
     lambda each: (each.name, each.signature),  # untouched
@@ -47,13 +50,19 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """CRC-32 of the bytes before `position`."""
     tail_position: int = 0
     tail_checksum: int = 0
-    """CRC-32 of the bytes before `tail_position`, from which `checksum` can be recomputed cheaply."""
+    """CRC-32 of the bytes before `tail_position`.
+
+    With it, `checksum` can be verified by rereading only the bytes from there on.
+    """
     lines: int = 0
     """The number of lines read, or of rows for a Parquet file."""
     done: bool = False
-    """Whether the file with this signature has been read to its end."""
+    """Whether the file was read to its end, at the size and modification time that this entry records."""
     replaced: bool = False
-    """Whether another file has been read under this name since. The entry is kept for a rotated copy."""
+    """Whether a different file with the same name has been read since.
+
+    This entry is kept in case the original file reappears under a rotated name.
+    """
     table: Table | None = None
 
     def after(self, data: bytes, lines: int) -> Progress:

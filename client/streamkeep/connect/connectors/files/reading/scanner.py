@@ -44,8 +44,10 @@ class Scanner:
         self.waiting: set[File] = set()
         """The files that are not read to their end yet, because they may still be being written."""
         self.unreadable: set[File] = set()
-        """Files that could not be parsed. They are retried when they change, or after a restart, which may
-        bring other settings."""
+        """The files that could not be parsed.
+
+        They are retried when they change, or after a restart, because the settings may then differ.
+        """
 
     def scan(self, files: list[File], now_s: float) -> Iterator[Step]:
         """Yield the new rows of `files`. Data that may still be half-written is left for a later scan."""

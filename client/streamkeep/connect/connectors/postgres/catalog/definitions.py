@@ -37,7 +37,9 @@ class Member(Struct, frozen=True):
     virtual_generated: frozenset[str]
     filenode: int
     attachment: int
-    """A number that changes when this partition, or one above it, is detached and attached again."""
+    """A number that changes when this partition, or a partition that contains it, is detached and attached
+    again.
+    """
     was_attached: bool
     """Whether this partition was added with ATTACH PARTITION. If not, all its rows were written while it was
     part of the table."""
@@ -82,7 +84,10 @@ class Definition(Struct, frozen=True):
     is_covered: bool
     """Whether the publication includes the table by name, by schema, or through FOR ALL TABLES."""
     coverage: str
-    """A token that changes whenever the table may have been left out of the publication for a while."""
+    """A string that identifies how the publication includes the table.
+
+    If it changes, the table may have been unpublished for a while, and changes may have been missed.
+    """
     publishes_generated: bool
 
     @property

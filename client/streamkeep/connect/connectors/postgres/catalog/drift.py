@@ -25,8 +25,9 @@ def fingerprint(table: Definition, types: Iterable[StoredType]) -> Fingerprint:
 
 
 def with_fingerprint(captured: Captured, new: Fingerprint) -> Captured:
-    """Return a copy of a table's replication state with `new` as its fingerprint (its catalog summary). The
-    type definitions from the old fingerprint are kept, because unread changes may use a type that has since
+    """Return a copy of a table's replication state, with `new` as its summary of the table's catalog entries.
+
+    The type definitions from the old summary are kept, because unread changes may use a type that has since
     been dropped.
     """
     old = captured.fingerprint
@@ -66,8 +67,10 @@ def has_lost_rows(old: Fingerprint, new: Fingerprint, suspects: Collection[int])
 
 
 def after_truncate(captured: Captured) -> Captured:
-    """Return a table's replication state updated for a TRUNCATE in the replication stream. Its filenodes are
-    marked as unknown, so that the new data files that TRUNCATE creates are not mistaken for a table rewrite.
+    """Return a table's replication state updated for a TRUNCATE in the replication stream.
+
+    The ids of its data files (filenodes) are marked as unknown, so that the new data files that TRUNCATE
+    creates are not mistaken for a table rewrite.
     """
     if captured.fingerprint is None:
         return captured

@@ -37,8 +37,9 @@ class CatalogState:
         return cls(database, tables, fingerprints)
 
     def still_valid(self, captured: Iterable[Captured]) -> list[Captured]:
-        """Return the entries of `captured` whose replication can continue. A table is left out if it was
-        removed or replaced, or if the keys of its existing rows have changed.
+        """Return the replicated tables in `captured` whose replication can continue.
+
+        A table is left out if it was removed or replaced, or if the keys of its existing rows have changed.
         """
         return [
             each

@@ -26,8 +26,11 @@ class StaleKeys:
 
     def __init__(self, keys: sqlite3.Connection, snapshot: Snapshot, layout: Layout, output: Format) -> None:
         self.may_delete_live_rows = False
-        """Whether the table has keys that the topic lacks. A transform may have changed those keys, in which
-        case existing rows look stale and would be deleted."""
+        """Whether deleting the stale keys might delete rows that still exist.
+
+        This is set if the table has keys that the topic lacks, because a transform may have changed those
+        keys, making existing rows look stale.
+        """
         self._keys = keys
         self._snapshot = snapshot
         self._layout = layout

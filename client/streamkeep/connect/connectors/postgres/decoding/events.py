@@ -48,7 +48,9 @@ class Event:
     old: Row
     new: Row
     fetched: Mapping[str, object] | None = None
-    """Values read from the table for the columns that are UNCHANGED in `new`."""
+    """The values of the TOASTed columns that the server omitted from the new row, as queried from
+    the table.
+    """
 
     def key_texts(self) -> tuple[str, ...]:
         return self.layout.key_texts(self.new or self.old)

@@ -36,7 +36,9 @@ class Format(ABC):
     def _values(self, event: Event, before: object, after: Values | None) -> Iterable[bytes | None]: ...
 
     def signature(self, table: Table) -> tuple[str, bytes]:
-        """Return the header that distinguishes this table's records from others in the same topic."""
+        """Return the record header that identifies this connector and table, among others that may write to
+        the same topic.
+        """
         return "source", f"{self._connector}/{table.schema}.{table.name}".encode()
 
     def records(self, events: Iterable[Event]) -> Iterator[Record]:

@@ -68,7 +68,7 @@ class Relation:
     oid: int
     columns: list[Column]
     identity: list[Column] | None
-    """The replica identity's columns. None under REPLICA IDENTITY FULL, which flags every column."""
+    """The columns of the table's replica identity, or None under REPLICA IDENTITY FULL."""
 
 
 @dataclass(slots=True)

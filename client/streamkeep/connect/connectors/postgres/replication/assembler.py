@@ -35,8 +35,8 @@ class Assembler:
     """Collects replication messages into the row events of complete transactions.
 
     `offset` is always the position just after the events that `take` returns. Sometimes the replication
-    stream alone cannot keep a topic in sync with its table. The table is then removed from `offset.captured`,
-    which makes the reader copy it again.
+    stream alone cannot keep a topic in sync with its table. The table is then removed from the offset's list
+    of replicated tables, which makes the reader copy it again.
     """
 
     def __init__(self, offset: Offset, *, ignore_truncate: bool = False) -> None:
