@@ -37,6 +37,9 @@ from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
 
 R = TypeVar("R")
 
+HUNG_S = 15.0
+"""A log directory that stays stalled for this long loses its leaders, however slow the other disks are."""
+
 _logger = logging.getLogger(__name__)
 
 
@@ -71,6 +74,7 @@ class BrokerSession:
         self._status_due = asyncio.Event()
         self._unread: BrokerHeartbeat | None = None
         self._acting: asyncio.Task[None] | None = None
+        self._stalled_since: dict[bytes, float] = {}
 
     async def run(self) -> None:
         """Serve the stream until either side ends it."""
@@ -214,13 +218,14 @@ class BrokerSession:
         """Return those of the broker's slow (stalled) log directories that should be acted upon.
 
         Replicas in the returned directories lose leadership and leave the ISR. If most other brokers' disks
-        are slow too, moving leaders would not help, so only directories that are already marked as stalled
-        are returned.
+        are slow too, moving leaders would not help, so only directories that are already marked as stalled,
+        or have been stalled for `HUNG_S` without a break, are returned.
         """
         broker = self._controller.image.brokers.get(self._broker_id)
         sessions, now = self._session_manager.sessions, self._clock.monotonic()
+        since = self._stalled_since = {each: self._stalled_since.get(each, now) for each in stalled}
         if stalled and broker is not None and sessions.are_other_disks_slow(self._broker_id, now):
-            return [each for each in stalled if broker.is_stalled(each)]
+            return [each for each in stalled if broker.is_stalled(each) or now - since[each] >= HUNG_S]
         return stalled
 
     async def _unfence(self) -> None:

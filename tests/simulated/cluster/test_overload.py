@@ -144,6 +144,19 @@ def test_a_leader_that_has_really_failed_is_replaced_promptly(fail, within_s):
     under_writes(story)
 
 
+def test_a_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow():
+    async def story(cluster, admin):
+        partition = (await admin.describe_topic(TOPIC)).partitions[0]
+        for machine in machines(cluster.brokers):
+            machine.workers.delay_s = (0.6, 0.7)
+        await asyncio.sleep(3.0)
+        cluster.brokers[partition.leader].machine.workers.stall()
+        await topic_when(admin, TOPIC, led_anew(partition), within_s=19.0)
+        relieve(cluster)
+
+    under_writes(story)
+
+
 @pytest.mark.parametrize(("round_trip_s", "timeout_ms"), [(0.7, 1_000), (1.8, 2_000)])
 def test_records_do_not_expire_while_a_slow_broker_answers_within_the_timeout(round_trip_s, timeout_ms):
     def distance_s(source, target):
