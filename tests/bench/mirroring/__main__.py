@@ -29,6 +29,8 @@ ROUND_TRIP_S = 0.1
 BACKLOG, LIVE, TRANSACTIONS = "backlog", "live", "transactions"
 WARM_UP_S, COPY_S = 1.5, 4.0
 """Throughput is measured from WARM_UP_S after the first copied record, for COPY_S or nearly to the end."""
+LAG_WARM_UP_S = 4.0
+"""Lag is sampled once the writer has started, and TCP's slow start has caught up with it."""
 MIN_RATIO, MAX_LAG_S, MAX_COST = 0.8, 2.0, 0.05
 
 
@@ -101,7 +103,8 @@ class Bench:
             await eventually(lambda: self._admin.describe_topic(state_name(LIVE)))
             following = tasks.create_task(self._follow(state))
             await until(lambda: state.points, within_s=60)
-            writing = tasks.create_task(self.load("pace", LIVE, rate_mb * seconds, rate_mb))
+            writing = tasks.create_task(self.load("pace", LIVE, rate_mb * (LAG_WARM_UP_S + seconds), rate_mb))
+            await asyncio.sleep(LAG_WARM_UP_S)
             while not writing.done():
                 lags_s.append((clock.now_ms() - state.points[LIVE].asked_ms) / 1_000)
                 await asyncio.sleep(0.01)
