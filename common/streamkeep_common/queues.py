@@ -12,15 +12,17 @@ PROTOCOL_TYPE = "queue"
 """The protocol type under which a queue is listed among the groups."""
 
 DEAD_LETTERS = -1
-"""The partition number that stands for partition 0 of a queue's dead-letter topic."""
+"""The partition number by which a work queue refers to partition 0 of its dead-letter topic. It is negative
+so that it cannot clash with a partition of the queue's main topic.
+"""
 
 MAX_HELD = 20_000
-"""The most records that can be leased to one member of a queue at a time."""
+"""The most records that one consumer of a work queue can have leased (reserved for processing) at a time."""
 
 MAX_DELAY_MS = 365 * 24 * 3_600_000
 
 OffsetRange = tuple[int, int, int]
-"""A partition, a first offset, and the offset after the last."""
+"""A range of offsets in one partition, as (partition, first offset, offset after the last)."""
 
 
 def queue_definition(

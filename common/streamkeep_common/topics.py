@@ -18,7 +18,9 @@ OFFSETS_PARTITIONS = 50
 """The partition count of the offsets topic. It can never change, as each group's partition depends on it."""
 
 PROVISIONAL_METADATA = "streamkeep:start"
-"""The metadata that marks an offset as a group's starting position rather than an application's commit."""
+"""The offset metadata that marks a stored offset as only the group's starting position, as opposed to an
+offset that the application committed.
+"""
 
 TRANSACTIONS_TOPIC = "__transaction_state"
 """The topic that stores the state of transactions."""

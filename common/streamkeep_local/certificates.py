@@ -68,7 +68,10 @@ class Authority:
     def _store(
         self, name: str, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey
     ) -> tuple[Path, Path]:
-        """Write the certificate last, so that an existing certificate always has its key."""
+        """Write NAME.key and then NAME.crt, and return the paths of the certificate and the key.
+
+        The certificate is written last, so that an existing certificate always has its key.
+        """
         pem, certificate_file = serialization.Encoding.PEM, self._folder / f"{name}.crt"
         key_file = certificate_file.with_suffix(".key")
         _write(

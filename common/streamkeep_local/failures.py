@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 LOG = "; its log"
-"""Separates an error's reason from the log's path, which may no longer exist when the error is shown."""
+"""The text in an error message that ends the reason and begins the reference to a log file. It lets that
+reference be cut off, because the file may no longer exist when the error is shown.
+"""
 
 
 class LocalClusterError(Exception):

@@ -102,7 +102,7 @@ class ClusterPlan:
         return self.with_kafka_ports([first_port and first_port + n for n in range(len(self.brokers))])
 
     def with_settings(self, by_role: Mapping[str, Mapping[str, str]]) -> ClusterPlan:
-        """Return a copy with additional settings."""
+        """Return a copy of the plan in which each server also has the settings given for its role."""
 
         def tuned(server: ServerPlan) -> ServerPlan:
             return replace(server, settings=(*server.settings, *by_role[server.role].items()))

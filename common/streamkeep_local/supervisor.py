@@ -54,9 +54,7 @@ class Supervisor:
 
     @property
     def taken_kafka_port(self) -> int | None:
-        """The port that kept the cluster from starting Kafka listeners because it was in use, if there was
-        one.
-        """
+        """The port that was in use and so prevented the Kafka listeners from starting, or None."""
         return None if self.kafka_addresses else self._wanted_kafka_ports[0]
 
     async def start(self) -> None:

@@ -74,7 +74,9 @@ class AutomaticElections:
         self._unready = unready
         self._unclean_recovery = UncleanRecovery()
         self._others = UncleanRecovery()
-        """Reports from replicas that unclean recovery is not waiting for."""
+        """The log end offsets reported by replicas that automatic unclean recovery is not waiting for. They
+        are used when an operator requests an unclean election.
+        """
         self._is_recovering = False
         self._scanned_image: ClusterImage | None = None
         self._tasks = BackgroundTasks("electing leaders", on_failure)
@@ -131,7 +133,7 @@ class AutomaticElections:
         )
 
     def furthest(self, image: ClusterImage, partition: PartitionImage) -> int:
-        """Return the live replica that has reported the longest log, or 0 if none has reported."""
+        """Return the live broker that reported the partition's longest log, or 0 if none has reported."""
         return furthest(image, partition, (self._unclean_recovery, self._others))
 
     async def _elect_winners(self) -> None:

@@ -29,7 +29,7 @@ CONFIRM_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Committed(Generic[R]):
-    """A command's result, and the index of the metadata log entry at which that result holds."""
+    """A command's result, and the metadata log index from which the metadata reflects that result."""
 
     answer: R
     index: int

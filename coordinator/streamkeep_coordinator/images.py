@@ -39,7 +39,7 @@ class Images:
         return self._proposed
 
     def begin(self) -> None:
-        """Start accepting proposals. Called on activation, when the whole log is committed."""
+        """Start the proposed image as a copy of the committed one, when this coordinator becomes active."""
         assert self._proposed is None, "this coordinator is already active"
         self._proposed = self.committed
 
@@ -49,7 +49,7 @@ class Images:
         self._pending.clear()
 
     def propose(self, image: ClusterImage) -> None:
-        """Record the image that a newly proposed entry produces."""
+        """Replace the proposed image with `image`, the metadata that results from a newly proposed entry."""
         assert image.index == self.proposed.index + 1, f"image {image.index} after {self.proposed.index}"
         self._proposed = image
         self._pending.append(image)

@@ -146,12 +146,12 @@ class Sessions:
         return self._streams
 
     def is_current(self, broker_id: int, stream: int) -> bool:
-        """Return whether this is the latest stream of a session that still exists."""
+        """Return whether the broker has a session whose latest stream has the number `stream`."""
         session = self._sessions.get(broker_id)
         return session is not None and session.stream == stream
 
     def heard(self, broker_id: int, stream: int, now: float, *, has_slow_disk: bool = False) -> None:
-        """Record a heartbeat."""
+        """Record a broker's heartbeat, unless it arrived on a stream that has been replaced."""
         if self.is_current(broker_id, stream):
             session = self._sessions[broker_id]
             session.heard_at = now

@@ -150,7 +150,7 @@ def _topic_ids(message: Message) -> Iterator[bytes]:
 
 
 def _error_codes(message: Message) -> Iterator[str]:
-    """Collect the error codes of a response and of its items."""
+    """Yield the names of the error codes in a response, including those of its per-item results."""
     for field, value in message.ListFields():
         if isinstance(value, Error) and value.code:
             yield ErrorCode.Name(value.code)

@@ -52,7 +52,7 @@ class Caller:
         self.principal = info.principal
         self.host = info.host
         self.grants: dict[Decision, None] = {}
-        """The authorization decisions that have allowed this caller's operations so far."""
+        """The ACL decisions that have allowed this caller's operations so far, as an ordered set."""
         self._audit = audit
         self._path = path
         self._used_topics: set[bytes] = set()

@@ -20,7 +20,7 @@ _ITEMS_PER_TURN = 1_000
 
 Method = UnaryMethod[Any, Any] | StreamMethod[Any, Any]
 Proceed = Callable[[Any], Awaitable[Any]]
-"""Passes an authorized request or stream on to the RPC's handler."""
+"""A function that passes an authorized request or stream on to the RPC's handler."""
 Guard = Callable[[Caller, Any, Proceed], Awaitable[Any]]
 """An RPC's access check. It denies the request, or forwards its allowed part and filters the response."""
 

@@ -30,7 +30,7 @@ COMMIT_BYTES = "commit_bytes_per_s"
 separately. Otherwise a client's throttled producers could delay its commits until its consumers time out."""
 
 _EXCESS_TURNS_PER_S = 1
-"""The request rate shared by all streams that exceed a connection quota.
+"""The requests per second shared by all of a client's streams that exceed its connection quota.
 
 They are slowed rather than stopped, because a program that needs two streams could otherwise deadlock.
 """

@@ -50,11 +50,11 @@ class Verdict(Enum):
     """How to proceed with a request after one coordinator has returned an error for it."""
 
     LATER = auto()
-    """Another coordinator may serve the request now, or this one may serve it later."""
+    """Try other coordinators, and try this one again later, because its error may be temporary."""
     ELSEWHERE = auto()
-    """Another coordinator may serve the request, but this one never will."""
+    """Try other coordinators, but not this one again, because it will never serve the request."""
     FINAL = auto()
-    """The error is the final result."""
+    """Try no other coordinator, and raise the error to the caller."""
 
 
 @dataclass(slots=True)

@@ -81,7 +81,10 @@ class GroupSubscribedError(StreamkeepError):
 
 
 class LeaseLostError(StreamkeepError):
-    """A queue consumer's lease on a job ended before the broker stored or confirmed the job's outcome."""
+    """A work queue consumer's lease on a job ended before the broker stored or confirmed the job's outcome.
+
+    A job is one record, and a lease is the consumer's exclusive, time-limited right to process it.
+    """
 
     code = errors_pb2.LEASE_LOST
     advice = "The job may be delivered again, possibly to another worker."

@@ -13,8 +13,8 @@ from streamkeep_common.image.model import ClusterImage, PartitionImage, TopicIma
 class ImageDelta:
     """The net changes from the metadata image `before` to the image `after`.
 
-    `changed_partitions` holds the new state of each new or changed partition. A new topic is not listed
-    separately: its partitions are there. `changed_settings` holds the ids of existing topics whose settings
+    `changed_partitions` holds the new state of each new or changed partition. A new topic appears only
+    through its partitions in that list. `changed_settings` holds the ids of existing topics whose settings
     changed.
     """
 

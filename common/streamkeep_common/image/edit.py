@@ -59,7 +59,7 @@ class TopicDraft:
         self.changed[number] = None
 
     def count_into(self, counts: PartitionCounts) -> None:
-        """Update the cluster's leader and replica `counts` with the changes made to this topic."""
+        """Update the cluster's leader and replica `counts` with this topic's changed partitions."""
         before, after = self.was.partitions, self.partitions
         known = len(before)
         changed = [n for n in self.changed if n < known]
@@ -177,10 +177,10 @@ class ImageEdit:
                     draft.put(known._replace(leader_epoch=epochs[0], partition_epoch=epochs[1]))
 
     def finish_topics(self, similar: ClusterImage, *, keep: int) -> None:
-        """Make the edited topics immutable, except the newest `keep`, to save memory while a snapshot loads.
+        """Convert the edited topics to their immutable form early, to save memory while a snapshot loads.
 
-        These topics are left out of the delta that `finish` returns. If the earlier image `similar` has an
-        equal topic, that object is reused.
+        The `keep` most recently started topics stay mutable. The converted topics are left out of the delta
+        that `finish` returns. If the earlier image `similar` has an equal topic, that object is reused.
         """
         while len(self._drafts) > keep:
             draft = self._drafts.pop(next(iter(self._drafts)))

@@ -45,7 +45,9 @@ KAFKA_TRANSACTIONS_FEATURE_LEVEL = 9
 """The feature level that allows transactions of Kafka clients. An older broker could not load their state."""
 
 MIRROR_FEATURE_LEVEL = 10
-"""The feature level that allows mirror topics and restore points."""
+"""The feature level that allows mirroring, which copies topics from another cluster. It also allows restore
+points, which are consistent sets of end offsets and group offsets for a failover.
+"""
 
 INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
 """The names of the internal topics, each with the feature level that reserves it."""
@@ -95,7 +97,7 @@ def check_feature_level(level: int) -> None:
 
 
 def _check_all_fields(message: Message, where: str) -> None:
-    """Check the message and its nested messages for unknown fields."""
+    """Raise UnsupportedFeatureError if the message or a nested message has an unknown protobuf field."""
     _check_fields(message, where, "field")
     if message.DESCRIPTOR.name not in _NESTING:
         return

@@ -78,8 +78,9 @@ class PartitionImage(NamedTuple):
     def is_at_target(self) -> bool:
         """Whether the partition's reassignment can complete with the current in-sync replicas (ISR).
 
-        It can if all target replicas are in the ISR. It also can if the ISR is not empty, contains every
-        replica being added, and no replica being removed may have records that the target replicas lack.
+        It can if all target replicas are in the ISR. It also can if three conditions hold: the ISR is not
+        empty, the ISR contains every replica being added, and every replica that may have all acknowledged
+        records (`holders`) is a target replica.
         """
         isr, target = set(self.isr), set(self.target_replicas)
         if isr.issuperset(target):
@@ -104,8 +105,9 @@ class PartitionImage(NamedTuple):
 class TopicImage(NamedTuple):
     """One topic. `partitions[n]` is partition n, and `settings` holds only the overrides.
 
-    An `internal` topic stores the cluster's own state. `mirror` is None unless the topic has been mirrored or
-    frozen; do not modify it.
+    An `internal` topic stores the cluster's own state. `mirror` is the topic's cross-cluster mirroring state,
+    which must not be modified. It is None unless the topic has been a copy of another cluster's topic, or has
+    been frozen (made read-only).
     """
 
     topic_id: bytes
@@ -117,12 +119,15 @@ class TopicImage(NamedTuple):
 
     @property
     def mirror_version(self) -> int:
-        """The version of the topic's mirror state, or 0 if the topic has never been mirrored or frozen."""
+        """The number of changes to the topic's cross-cluster mirroring state, or 0 if it never had any."""
         return 0 if self.mirror is None else self.mirror.version
 
     @property
     def is_mirror(self) -> bool:
-        """Whether the topic is a copy of a topic in another cluster, which includes one being promoted."""
+        """Whether the topic is a read-only copy of a topic in another cluster.
+
+        This is still true while a failover is in the process of making the topic writable.
+        """
         return self.mirror is not None and self.mirror.state in MIRROR_STATES
 
     @property

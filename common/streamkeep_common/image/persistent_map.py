@@ -52,10 +52,10 @@ class PersistentMap(Mapping[K, V]):
         return MapEdit(self)
 
     def unshared(self, other: PersistentMap[K, V]) -> Iterator[tuple[K, V, V | None]]:
-        """Yield each key whose value may differ in `other`, with its value in each map (None if absent).
+        """Yield each key of this map whose value may differ in `other`, with its value in each map.
 
-        Values and whole shards that are the same object in both maps are skipped without comparing their
-        contents. Both maps must have the same number of shards.
+        The second value is None if `other` lacks the key. Values and whole shards that are the same object in
+        both maps are skipped without comparing their contents. Both maps must have the same number of shards.
         """
         for mine, theirs in zip(self._shards, other._shards, strict=True):
             if mine is not theirs:

@@ -41,9 +41,11 @@ class ConvertedRecords(NamedTuple):
     """The size of the batch as the producer sent it."""
     min_timestamp_ms: int
     first_null_key: int | None
-    """The index of the first record without a key."""
+    """The index of the first record without a key, or None if every record has one."""
     client_epoch: int | None = None
-    """The epoch with which a transactional batch was sent. The batch may be stored under a later one."""
+    """The producer epoch with which a Kafka client sent a transactional batch. The broker may store the batch
+    under a later producer epoch.
+    """
 
 
 def check_produced_batch(batch: RecordBatch, payload: bytes, *, settings: TopicSettings, now_ms: int) -> None:

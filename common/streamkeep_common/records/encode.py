@@ -48,7 +48,7 @@ class EncodedBatch(NamedTuple):
         return batch
 
     def restamp(self, producer_epoch: int, base_sequence: int) -> None:
-        """Set another producer epoch and base sequence in place, and update the checksum."""
+        """Change the batch's producer epoch and base sequence in place, and update its checksum."""
         self.envelope.producer_epoch, self.envelope.base_sequence = producer_epoch, base_sequence
         self.envelope.records_crc32c = records_crc(produced_values(self.envelope), *self.records)
 

@@ -45,9 +45,9 @@ assert FRAME_HEADER_BYTES == 100, "the layout on disk is fixed"
 
 Buffer = bytes | bytearray | memoryview
 StampedValues = tuple[int, int, int, int]
-"""The values that the leader assigns: fields 1 to 4 of RecordBatch."""
+"""The batch header values that the partition leader assigns: fields 1 to 4 of RecordBatch."""
 ProducedValues = tuple[int, int, int, int, int, int, int, int]
-"""The values that the producer sets: fields 6 to 13 of RecordBatch."""
+"""The batch header values that the producer sets: fields 6 to 13 of RecordBatch."""
 
 
 class FrameHeader(NamedTuple):

@@ -17,7 +17,7 @@ from streamkeep_common.records.frame import (
 from streamkeep_proto.v1.records_pb2 import MARKER_ABORT, MARKER_COMMIT, RecordBatch, Records
 
 AbortedRanges = Sequence[tuple[int, int, int]]
-"""Producer id, first offset and marker offset of aborted transactions, in the order of their markers."""
+"""A list of aborted transactions as (producer id, first offset, abort marker's offset), in marker order."""
 
 
 def marker_batch(

@@ -29,7 +29,7 @@ R = TypeVar("R", bound=Message)
 
 
 class ServedStream(ServerStream[Any, Any], Protocol):
-    """The server end of a call. It parses messages as the `request_type` that the listener has set."""
+    """The server's end of an RPC. It parses incoming messages as `request_type`, which the listener sets."""
 
     def finish(self, error: RpcError | None) -> None:
         """Tell the client that the handler has finished, normally or with `error`."""

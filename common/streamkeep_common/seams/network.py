@@ -68,9 +68,8 @@ class Headers:
     authorization: str = field(default="", repr=False)
     client_id: str = ""
     renewal_id: str = field(default="", repr=False)
-    """A random secret that identifies one channel.
-
-    The server uses it to apply renewed credentials from any call on the channel to its open streams.
+    """A random secret that identifies the client's channel. When any call on that channel carries renewed
+    credentials, the server uses this id to apply them to the channel's open streams too.
     """
     forwarded_for: str = ""
     """The client on whose behalf a broker makes the call; see `security.server_calls`."""

@@ -86,7 +86,7 @@ class RunningTimer:
         self.restart(delay_s)
 
     def restart(self, delay_s: float) -> None:
-        """Call the callback `delay_s` from now instead. The delay must not be shorter than the last one."""
+        """Reschedule the callback to `delay_s` from now. The delay must not be shorter than the last one."""
         self._step_s, self._steps_left = delay_s / STEPS, STEPS
         self._step_ends_s = self._loop.time() + self._step_s
         if self._timer is None:
@@ -137,7 +137,7 @@ class RunningTimeout:
         await self._scope.__aexit__(kind, error, traceback)
 
     def restart(self, delay_s: float) -> None:
-        """Expire `delay_s` from now instead. The delay must not be shorter than the last one."""
+        """Reset the timeout to expire `delay_s` from now. The delay must not be shorter than the last one."""
         self._timer.restart(delay_s)
 
     def pause(self) -> None:

@@ -68,7 +68,7 @@ class Authenticator:
         return self._passwords
 
     def bounded_by_certificate(self, identity: Identity, info: CallInfo) -> Identity:
-        """Return the identity, expiring no later than the connection's client certificate."""
+        """Return the identity with its expiry capped at that of the connection's client certificate."""
         expires_ms = self._check_connection(info, has_credentials=True)
         return replace(identity, expires_ms=min(identity.expires_ms, expires_ms))
 

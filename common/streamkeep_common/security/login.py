@@ -168,9 +168,10 @@ class _TokenLogin:
         return header
 
     def _awaits_successor(self) -> bool:
-        """Return whether the last token that a server accepted was found expired less than LATE_TOKEN_S ago.
+        """Return whether to keep retrying rejected logins, because the application's next token may be late.
 
-        In that case the application's next token may simply be late.
+        This is true for LATE_TOKEN_S after the last token that a server accepted is first seen to have
+        expired.
         """
         if not self._accepted or self._source.remaining_s(self._accepted) > 0:
             return False

@@ -111,9 +111,11 @@ class _Channel:
         self._all: list[_Dialed] = []
         self._active = self._dial()
         self._presented = self._active.loaded
-        """The TLS files whose certificate the server may still associate with the oldest open stream."""
+        """The TLS files whose client certificate was last presented to the server for the open streams."""
         self._headers = Headers()
-        """The most recent headers with credentials, or the most recent headers if no call had credentials."""
+        """The headers for the call that presents a renewed certificate to the server. They are those of the
+        latest call with credentials or, if no call had any, those of the latest call.
+        """
         self._timer = RenewalTimer(self._remaining_s, self._present_new_files, longest_wait_s=CHECK_FILES_S)
         self._is_closed = False
 

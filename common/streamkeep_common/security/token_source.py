@@ -43,10 +43,10 @@ class TokenSource:
         self._clock = clock
         self._is_fixed = isinstance(token.token, str) and not token.file
         self._clock_error_s = 0.0
-        """How far this machine's clock is ahead of the provider's, if a token has shown that they differ."""
+        """The estimated seconds by which this machine's clock is ahead of the token provider's clock."""
         self._confirmed_error_s = 0.0
-        """The estimated offset from the token provider's clock when a server last accepted the
-        latest token.
+        """The value of `_clock_error_s` when a server last accepted the latest token. The estimate reverts to
+        this value if a newer token is rejected.
         """
         self._due_s = -math.inf
         self._asking = asyncio.Lock()
@@ -56,7 +56,7 @@ class TokenSource:
         self._retry_s = -math.inf
 
     def remaining_s(self, token: str) -> float:
-        """Return the time until expiry: infinite if the token has none, or if it cannot be replaced."""
+        """Return the seconds until the token expires, or infinity if it never does or cannot be replaced."""
         if self._is_fixed:
             return math.inf
         return _lifetime_s(token)[1] - (self._clock.now_ms() / 1_000 - self._clock_error_s)

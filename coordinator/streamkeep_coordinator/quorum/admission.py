@@ -31,7 +31,7 @@ _ADDRESS = re.compile(r"\S+:\d{1,5}")
 
 
 class Admission(Enum):
-    """The result of accepting a hello, the first message with which another coordinator identifies itself."""
+    """The result of accepting a peer: both are in one cluster, or this coordinator must join the peer's."""
 
     MEMBER = "member"
     JOIN = "join"  # this directory belongs to no cluster yet, and the sender's cluster has added it

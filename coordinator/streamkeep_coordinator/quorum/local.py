@@ -37,9 +37,7 @@ class LocalCoordinator:
         return bool(self.identity.cluster_id)
 
     def note_removed(self, reason: str) -> None:
-        """Record that this coordinator was removed from the quorum, according to another member or to its own
-        log.
-        """
+        """Record that this coordinator was removed from the quorum, and log `reason` the first time."""
         if not self.removed:
             _logger.error("coordinator %d is no longer in the quorum: %s", self.id, reason)
         self.removed = reason

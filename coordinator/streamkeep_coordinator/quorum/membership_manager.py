@@ -177,7 +177,7 @@ class MembershipManager:
         )
 
     async def _change(self, change: Change) -> None:
-        """Apply `change` to the current quorum and commit the result."""
+        """Commit a change of the quorum's members. `change` maps the current quorum to the new one."""
         self._check_active()
         async with self._changing:
             self._check_active()

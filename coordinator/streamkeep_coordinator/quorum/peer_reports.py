@@ -14,7 +14,7 @@ _logger = logging.getLogger(__name__)
 
 
 class PeerReports:
-    """Stores hellos and rejections by coordinator id."""
+    """Stores, per peer coordinator, the identity that it last sent and why it last rejected this one."""
 
     def __init__(self, local: LocalCoordinator) -> None:
         self._local = local

@@ -52,7 +52,7 @@ class CoreOwner(Protocol):
     """The callbacks through which the Raft loop reports changes in the Raft core."""
 
     def may_tick(self) -> bool:
-        """Return whether the core should receive ticks."""
+        """Return whether the Raft core's election and heartbeat timers should advance."""
         ...
 
     def core_changed(self) -> None:
@@ -62,7 +62,7 @@ class CoreOwner(Protocol):
     def before_ready(self) -> None:
         """Called just before the Raft core's pending output is collected with `RaftNode.ready`.
 
-        Linearizable reads that are requested during this call share one round of heartbeats.
+        Linearizable reads that are requested during this call are all confirmed by the same heartbeats.
         """
         ...
 

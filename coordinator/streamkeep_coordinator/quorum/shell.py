@@ -128,7 +128,7 @@ class OwnMembership:
             self._local.address = self._local.address or own.address
 
     def refused(self, refusal: RaftRefusal) -> None:
-        """Handle a member's rejection of this coordinator's messages."""
+        """Mark this coordinator as removed if a member's rejection says so and no leader is in contact."""
         if refusal.error.code == errors_pb2.REMOVED and not self._has_live_leader():
             self._local.note_removed(from_proto(refusal.error).message)
 

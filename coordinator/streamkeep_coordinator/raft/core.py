@@ -63,7 +63,7 @@ class Core:
         self.write_ticks = 0
         """The age in ticks of the write in progress, or 0 if there is none."""
         self.usual_write_ticks = 0
-        """A normal write's ticks: the previous write's or, on a leader, the fastest other voter's now."""
+        """Ticks that a disk write normally takes, judging by the last write and the other voters' disks."""
         self.messages: list[RaftMessage] = []
         self.messages_when_durable: list[RaftMessage] = []
         self.reads: list[tuple[int, int]] = []
@@ -169,7 +169,7 @@ class Core:
         self.lose_leader()
 
     def follow(self, message: RaftMessage) -> None:
-        """Follow the sender as this term's leader, and record a vote for it if none has been cast."""
+        """Accept the message's sender as this term's leader, and vote for it if no vote has been cast."""
         if self.role is not Role.FOLLOWER or self.leader == 0:
             self.change_role(Event.LEADER_SEEN)
         if self.leader not in (0, message.sender):

@@ -18,7 +18,7 @@ class Reader(NamedTuple):
 
 
 class ReadBatch(NamedTuple):
-    """Reads that are waiting for a majority to acknowledge a heartbeat round started after they arrived."""
+    """Linearizable reads that wait for a majority to acknowledge heartbeats sent after the reads arrived."""
 
     round_number: int
     read_index: int
@@ -38,9 +38,11 @@ class Leadership:
     uncommitted_bytes: int = 0
     """The size of this term's uncommitted proposals, excluding the no-op."""
     round_number: int = 0
-    """The number of the latest heartbeat round."""
+    """The sequence number of the latest round of heartbeats, in which one is sent to every follower."""
     waiting_reads: list[Reader] = field(default_factory=list)
-    """Reads that arrived after the latest round started, or before the term's first commit."""
+    """Linearizable reads for which no confirming heartbeats have been sent yet. They arrived after the latest
+    heartbeats, or before the term's first commit.
+    """
     read_batches: deque[ReadBatch] = field(default_factory=deque)
     transfer_target: int = 0
     transfer_tick: int = 0

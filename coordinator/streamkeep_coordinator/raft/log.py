@@ -40,11 +40,11 @@ class RaftLog:
             self.append(entry)
         self.committed_index = base_index
         self.stable_index = self.written_index = self.last_index
-        """Entries are durable up to stable_index, and have been passed to a write up to written_index."""
+        """The log is durable up to `stable_index`, and has been handed to the disk up to `written_index`."""
         self.truncate_from = 0
-        """The index from which the next write truncates the log, or 0."""
+        """The index from which the next disk write must truncate the stored log, or 0 for no truncation."""
         self.restored: SnapshotReceived | None = None
-        """The snapshot with which the next write replaces the whole log."""
+        """A snapshot from the leader that the next disk write must install in place of the whole log."""
 
     # ---- queries ----
 

@@ -47,7 +47,7 @@ class Progress:
     committed_sent: int = 0
     """The latest commit index sent to the follower."""
     acked_round: int = 0
-    """The latest heartbeat round that the follower has acknowledged."""
+    """The sequence number of the latest heartbeat that the follower has acknowledged."""
 
     def may_send(self, max_inflight: int) -> bool:
         if self.state is ProgressState.REPLICATE:
@@ -93,7 +93,7 @@ class Progress:
             self.is_waiting = False
 
     def alive(self, tick: int, *, round_number: int = 0) -> None:
-        """Record that the follower has responded."""
+        """Record that the follower responded at `tick`, acknowledging heartbeats up to `round_number`."""
         self.heard_tick = tick
         self.acked_round = max(self.acked_round, round_number)
 

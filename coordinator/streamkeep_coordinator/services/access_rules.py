@@ -151,7 +151,10 @@ def _check_initialize(caller: Caller, _request: object) -> Refusal:
 
 
 async def _alter_mirrors(caller: Caller, request: AlterMirrorsRequest, proceed: Proceed) -> Any:
-    """Refuse the whole request unless the caller may alter all its topics, because the change is atomic."""
+    """Authorize a change to the mirroring state of topics, which needs `alter` on each of them.
+
+    One denied topic fails the whole request, because the change is atomic.
+    """
     check_count(len(request.changes))
     for change in request.changes:
         if refusal := caller.check_topic_id(ALTER, change.topic_id):

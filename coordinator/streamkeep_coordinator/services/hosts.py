@@ -1,4 +1,4 @@
-"""The AdminService methods that find the broker which hosts a consumer group or transactional id."""
+"""The AdminService methods that find the broker which coordinates a consumer group or transactional id."""
 
 from __future__ import annotations
 

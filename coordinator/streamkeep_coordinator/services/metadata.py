@@ -33,7 +33,9 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 WATCH_HEARTBEAT_S = 0.4
-"""Watchers expect a message at least every 500 ms. The margin allows for a late timer."""
+"""How often an idle metadata stream sends a heartbeat. Its reader expects a message at least every 500 ms,
+and the margin allows for a late timer.
+"""
 
 FROM_NOTHING = -1
 """The log position that forces a snapshot, for a watcher whose copy of the metadata is obsolete."""

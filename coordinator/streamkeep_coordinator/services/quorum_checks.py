@@ -15,7 +15,9 @@ from streamkeep_proto.v1.raft_pb2 import (
 )
 
 MAX_MEMBERS = 7
-"""Every change waits for a majority, so more members would add latency and little safety."""
+"""The most coordinators in a quorum. Every change waits for a majority, so more members would add latency and
+little safety.
+"""
 
 
 def check_members(members: Sequence[CoordinatorAddress]) -> None:

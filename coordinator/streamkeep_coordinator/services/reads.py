@@ -18,7 +18,7 @@ FRESH_S = 0.5
 
 
 class Reads:
-    """Provides the metadata for read requests. Concurrent reads share one round of Raft heartbeats."""
+    """Provides the metadata for read requests. Concurrent reads are confirmed by the same Raft heartbeats."""
 
     def __init__(self, controller: Controller, consensus: Consensus) -> None:
         self._controller = controller

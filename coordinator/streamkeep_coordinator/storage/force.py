@@ -45,7 +45,7 @@ class ForcedRecovery:
 
     @property
     def uncommitted(self) -> int:
-        """The number of retained entries that this coordinator did not know to be committed."""
+        """The number of log entries that the recovery keeps although they were not known to be committed."""
         return self.last_index - 1 - self.committed_index
 
 

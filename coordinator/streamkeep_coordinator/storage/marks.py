@@ -46,7 +46,7 @@ class Mark:
     hard_state: HardState = NO_STATE
 
     def pack(self) -> bytes:
-        """Serialize the mark as a frame."""
+        """Serialize this record of the log's durable state as one checksummed frame of the marks file."""
         payload = self.hard_state.pack()
         return pack_frame(self.last_index, self.last_term, self.generation, payload, kind=FrameKind.MARK)
 
@@ -84,7 +84,7 @@ class Marks:
             self._file.append([mark.pack()])
 
     def replace(self, mark: Mark) -> None:
-        """Durably replace the contents of the marks file with this one mark."""
+        """Durably replace the file's contents with `mark`, which records how much of the log is durable."""
         self.close()
         self._disk.write_file(self.path, mark.pack())
 
@@ -95,7 +95,10 @@ class Marks:
 
 
 def newest_mark(path: Path, data: bytes) -> Mark:
-    """Return the last valid mark in `data`. Raises CorruptFileError if there is none."""
+    """Return the last valid record of the log's durable state in `data`, the contents of the marks file.
+
+    Raises CorruptFileError if there is none.
+    """
     for position in reversed(range(0, len(data) - MARK_BYTES + 1, MARK_BYTES)):
         try:
             frame = read_frame(data, position)

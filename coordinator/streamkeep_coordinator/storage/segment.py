@@ -51,13 +51,13 @@ class Start:
         return self.base_index + 1
 
     def pack(self) -> bytes:
-        """Serialize this as a START frame."""
+        """Serialize this segment header as the START frame with which a segment file begins."""
         payload = self.hard_state.pack() + _MORE.pack(self.generation, self.replaces)
         return pack_frame(self.base_index, self.base_term, self.base_index, payload, kind=FrameKind.START)
 
 
 def unpack_start(frame: Frame) -> Start:
-    """Parse a START frame. Raises struct.error if its payload is too short."""
+    """Parse a segment's header from its first frame. Raises struct.error if the payload is too short."""
     generation, replaces = _MORE.unpack_from(frame.payload, HARD_STATE_BYTES)
     return Start(
         frame.index, frame.term, unpack_hard_state(frame.payload), generation, replaces=bool(replaces)

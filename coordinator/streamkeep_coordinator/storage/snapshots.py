@@ -152,7 +152,7 @@ def remove_older(disk: Disk, directory: Path, snapshot_id: SnapshotId) -> None:
 
 
 def remove_others(disk: Disk, directory: Path, counts: Path | None) -> None:
-    """Remove all snapshot files, including unfinished ones, except the snapshot identified by `counts`."""
+    """Remove all snapshot files, including unfinished ones, except the file at the path `counts`."""
     for name in disk.list_directory(directory):
         if name.startswith("snapshot-") and directory / name != counts:
             disk.remove_file(directory / name)
@@ -175,7 +175,10 @@ def read_snapshot(disk: Disk, path: Path, snapshot_id: SnapshotId) -> Iterator[M
 
 
 def _read(file: DiskFile, position: int, snapshot_id: SnapshotId) -> Frame:
-    """Read the frame at `position`. The returned frame's own position is 0."""
+    """Read and verify the chunk of a snapshot file at byte `position`. Raises CorruptFileError.
+
+    The `position` field of the returned frame is 0, not its position in the file.
+    """
     try:
         size = read_size(file.read(position, HEADER_BYTES))
         frame = read_frame(file.read(position, size), 0)

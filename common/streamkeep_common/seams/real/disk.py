@@ -195,7 +195,7 @@ class RealFile:
             os.posix_fadvise(self._descriptor, start, end - start, os.POSIX_FADV_DONTNEED)
 
     def _name(self, error: OSError) -> None:
-        """Add the path to an error, so that the operator can tell which file and disk failed."""
+        """Add this file's path to an OSError, so that the operator can tell which file and disk failed."""
         error.filename = str(self._path)
 
     def close(self) -> None:

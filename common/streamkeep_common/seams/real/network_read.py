@@ -19,7 +19,7 @@ READ_AHEAD_BYTES: Final = 64 * 1024
 """How many bytes of messages are read before the receiver asks for them. The last message may exceed this."""
 
 End = RpcError | None
-"""How a stream ended: with an error, or normally."""
+"""The outcome of a stream that has ended: its error, or None if it ended normally."""
 
 
 class Reader:

@@ -67,8 +67,8 @@ class FrameReader:
     Receive into the start of `buffer()`, and then call `take` with the number of bytes received.
 
     The reader allocates at most twice the bytes that have arrived, whatever length a frame header claims.
-    Otherwise a five-byte header from an unknown peer could cost 16 MiB. Once a peer has sent one large
-    message, its next large message is allocated in full.
+    Otherwise a five-byte header from an unknown peer could cost 16 MiB. The exception is a peer that has
+    already sent a large message: the buffer for its next one is allocated in full.
     """
 
     __slots__ = ("_begin", "_end", "_large", "_large_bytes", "_small", "_trusted_bytes")

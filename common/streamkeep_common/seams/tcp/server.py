@@ -161,7 +161,10 @@ class TcpListener:
     def __init__(self, services: Sequence[Service]) -> None:
         self.address = ""
         self.id = os.urandom(16)
-        """The id that is sent as a greeting to every client that connects."""
+        """This listener's random id.
+
+        It is sent to each new client, so that the client can verify its peer.
+        """
         self._calls = Calls(services, _logger)
         self._streams: dict[asyncio.Future[None], TcpServerStream[Any, Any]] = {}
         self._servers: list[asyncio.Server] = []
@@ -192,6 +195,6 @@ class TcpListener:
             stream.drop_after(0)
 
     def accept(self, path: str, stream: TcpServerStream[Any, Any]) -> None:
-        """Start the method's handler on the stream."""
+        """Start the handler of the RPC method named `path` on a client's new stream."""
         stream.request_type = self._calls.request_type(path)
         stream.handler = self._calls.start(path, stream)

@@ -83,7 +83,7 @@ class StreamEnd(asyncio.BufferedProtocol):
 
     @abstractmethod
     def _take(self, frame: Frame) -> None:
-        """Handle a frame. Raises FrameError if the frame is not allowed now."""
+        """Handle a frame from the peer. Raises FrameError if that kind of frame is not allowed now."""
 
     def _probed(self) -> None:
         """Handle a liveness probe, which the peer sends to show that it is alive while it has paused

@@ -174,7 +174,7 @@ class AcceptedConnection(TlsLayer):
             super()._notify_close()
 
     def _shut_down(self) -> None:
-        """Close the connection, even if the client does not read."""
+        """Close the connection gracefully, and abort it after LINGER_S in case the client does not read."""
         if not self._has_ended:
             self.close_when_sent()
             asyncio.get_running_loop().call_later(LINGER_S, self.abort)

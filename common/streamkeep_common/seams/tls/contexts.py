@@ -43,12 +43,13 @@ class LoadedTls:
     server_name: str | None
     faults: Faults
     expires_ms: float
-    """When the certificate or an intermediate of its chain expires; infinite without a certificate."""
+    """The earliest expiry time of the certificate and its intermediates, or infinity if there are none."""
     authorities_expire_ms: float
-    """When the first CA certificate expires, not counting those that have a renewed version in the same
-    file."""
+    """The earliest expiry time of the CA certificates, ignoring any whose renewal is in the same file."""
     outdated_ms: float
-    """When the next certificate in the files becomes valid, at which time the files must be read again."""
+    """The next time at which a not-yet-valid certificate in the files becomes valid. The files must be loaded
+    again at that time.
+    """
 
     def connect(self, inner: asyncio.BufferedProtocol, address: str) -> TlsLayer:
         """Return the asyncio protocol that runs `inner` over TLS on a new connection to host:port."""

@@ -34,7 +34,7 @@ _SIGNATURE_ALGORITHMS: Final = re.compile(
 _HANDSHAKE_ROUNDS: Final = 4
 
 Faults = dict[str, str]
-"""The reason of each check that failed, by the name of the check."""
+"""The problems found in TLS files, as a mapping from each failed check's name to the reason."""
 
 
 def find_faults(

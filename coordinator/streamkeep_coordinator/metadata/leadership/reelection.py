@@ -95,7 +95,11 @@ class _Reelection:
                 self.changes.add(Change(partition, election.leader_and_isr))
 
     def _change(self, partition: PartitionImage, rules: tuple[int, bool, int]) -> _Election | None:
-        """Return the election result for the partition, or None if nothing changes."""
+        """Return the partition's new leader and ISR, or None if they stay the same.
+
+        `rules` holds the min ISR, whether unclean elections are allowed, and the id of a broker that may have
+        lost unflushed data (or 0). The result is cached for other partitions in the same state.
+        """
         before = partition.leader_and_isr
         alike = (rules, partition.replicas, partition.directory_ids, partition.adding_replicas, before)
         try:

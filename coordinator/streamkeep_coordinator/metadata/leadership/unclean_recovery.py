@@ -117,7 +117,7 @@ class UncleanRecovery:
 
 
 def furthest(image: ClusterImage, partition: PartitionImage, sources: Iterable[UncleanRecovery]) -> int:
-    """Return the live replica that has reported the longest log, or 0 if none has reported."""
+    """Return the live broker that reported the partition's longest log, or 0 if none has reported."""
     reach = _reach(image, partition, sources)
     return max(
         (each for each in partition.replicas if each in reach), key=lambda each: reach[each], default=0

@@ -61,8 +61,10 @@ class ExplicitTargets:
         return broker
 
     def _directory(self, broker: BrokerImage, partition: PartitionImage, named: bytes) -> bytes:
-        """Choose a replica's log directory: the one in the plan, its current one, or the broker's least used
-        one.
+        """Choose the log directory for the partition's replica on `broker`.
+
+        This is the directory that the plan names (`named`), if any. Otherwise an existing replica keeps its
+        directory, and a new one gets the broker's least used directory.
         """
         present = partition.directory_of(broker.broker_id)
         if present is not None and named in (b"", present):

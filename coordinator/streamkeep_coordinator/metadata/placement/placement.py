@@ -109,9 +109,10 @@ class Placement:
         return self._placed(self._spread_successors(chosen))
 
     def extend(self, kept: Iterable[BrokerImage], count: int, *, without: int = 0) -> Placed | None:
-        """Place `count` replicas in addition to `kept`, avoiding the broker `without`.
+        """Choose brokers for `count` more replicas of a partition that keeps its replicas on `kept`.
 
-        Returns only the new replicas, or None if there are not enough brokers.
+        The broker with the id `without` is never chosen. Returns only the new replicas, or None if there are
+        not enough brokers.
         """
         chosen = list(kept)
         first = len(chosen)
