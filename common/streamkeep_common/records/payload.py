@@ -109,7 +109,10 @@ def _check_rising(indexes: Sequence[int], bound: int, name: str) -> None:
     previous = -1
     for index in indexes:
         if not previous < index < bound:
-            raise InvalidBatchError(f"{name} index {index} is out of order or not below {bound}")
+            raise InvalidBatchError(
+                f"the batch lists a {name} for record {index}, but record indexes must be ascending and "
+                f"below {bound}"
+            )
         previous = index
 
 
