@@ -166,6 +166,7 @@ class BrokerServices:
     def image_changed(self, delta: ImageDelta) -> None:
         """Pass a metadata change to the services. Call this after the partitions have applied the change."""
         self.hosts.image_changed(delta.after)
+        self._producers.image_changed(delta.after)
         self._next_image.set()
         self._next_image.clear()
         if delta.after.access is not delta.before.access and self.access.is_enforcing:

@@ -21,6 +21,13 @@ LOCAL_SETTINGS: Final = frozenset(
 )
 """The topic settings that depend on a cluster's own brokers and disks. A mirror link does not copy them."""
 
+OWN_PRODUCER_IDS: Final = range(1 << 38, 1 << 39)
+"""A cluster's producer ids continue at a point in this range once the cluster has a mirror topic.
+
+Otherwise it would issue the same ids as its source. Kafka producers keep their ids when their bootstrap
+address leads to another cluster, and two producers with one id would lose batches as each other's duplicates.
+"""
+
 
 def state_name(state: TopicState.ValueType) -> str:
     """Return a topic state as users see it: writable, frozen, mirror or promoting."""

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from unittest.mock import patch
 
 from streamkeep import Admin, Consumer, Producer, errors
@@ -102,15 +103,15 @@ class Regions:
         """Run an operation that takes a link's config and a client of each cluster."""
         return await self.start("operator", config, lambda *arguments: operation(*arguments, **options))[1]
 
-    async def run_link(self, config):
-        """Start a link, wait until it has caught up, and return its machine and task."""
+    async def run_link(self, config, *, topics=None):
+        """Start a link, wait until it has caught up with `topics` or all, and return its machine and task."""
 
         async def link(config, source, destination):
             async with open_source(config, source) as opened:
                 await Link(config, opened, destination).run()
 
         machine, task = self.start(f"link-{len(self.simulation.processes)}", config, link)
-        await self.caught_up(config)
+        await self.caught_up(config if topics is None else replace(config, topics=tuple(topics)))
         return machine, task
 
     async def stop_link(self, link):

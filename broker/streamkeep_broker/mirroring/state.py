@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable
 from typing import NamedTuple
 
 from streamkeep_broker.log.leader_epochs import EpochEnd
 from streamkeep_common.image import TopicImage
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, MirrorCut, MirrorPromotion, MirrorRecord
+
+
+class ReadOnly(NamedTuple):
+    """Tells the leader of a partition that accepts no new batches which retries it may acknowledge."""
+
+    record: MirrorRecord
+    local_offsets: range
+    """The offsets of the batches that this cluster's own producers wrote."""
 
 
 class PartitionMirror(NamedTuple):
@@ -23,6 +32,8 @@ class PartitionMirror(NamedTuple):
     promotion: MirrorPromotion | None
     skipped_offsets: range
     """The offsets between the records that the latest failover kept and those written after it."""
+    demotion_epoch: int
+    """The leader epoch in which the partition changed from frozen to a mirror; 0 if it did not."""
 
     @property
     def is_mirror(self) -> bool:
@@ -34,6 +45,27 @@ class PartitionMirror(NamedTuple):
     @property
     def is_frozen(self) -> bool:
         return self.record.state == TOPIC_FROZEN
+
+    def first_local_offset(self, epoch_end: Callable[[int], EpochEnd]) -> int:
+        """Return the offset from which the log holds the batches of this cluster's own producers.
+
+        `epoch_end` looks up a leader epoch in the log. The answer is exact as long as the log knows an epoch
+        from before the promotion. Once retention has removed them all, the offset in the metadata is used.
+        """
+        if self.promotion is None:
+            return 0
+        copied = epoch_end(self.promotion.leader_epoch - 1)
+        return copied.end_offset if copied.epoch else min(self.promotion.offset, copied.end_offset)
+
+    def read_only(self, epoch_end: Callable[[int], EpochEnd], log_end_offset: int) -> ReadOnly | None:
+        """Return the limits on a new leader of the partition, or None if the topic is writable."""
+        if self.is_frozen:
+            return ReadOnly(self.record, range(log_end_offset))
+        if not self.is_mirror:
+            return None
+        local = epoch_end(self.demotion_epoch - 1)
+        end_offset = local.end_offset if local.epoch else 0
+        return ReadOnly(self.record, range(self.first_local_offset(epoch_end), end_offset))
 
 
 class MirrorIndex:
@@ -65,14 +97,5 @@ class MirrorIndex:
         promotion = self._promotions.get(partition)
         end = 0 if promotion is None else promotion.offset
         skipped = range(self._branches.get(partition, end), end)
-        return PartitionMirror(record, self._cuts[partition], promotion, skipped)
-
-
-def first_local_offset(promotion: MirrorPromotion, copied: EpochEnd) -> int:
-    """Return the offset at which a former mirror's copied records end and locally produced ones begin.
-
-    `copied` is the log's end offset for the last leader epoch before the mirror became writable (its
-    promotion). If retention has removed all epochs that old, the offset in `promotion` is used instead,
-    capped at `copied.end_offset`.
-    """
-    return copied.end_offset if copied.epoch else min(promotion.offset, copied.end_offset)
+        demotion_epoch = record.demotion_epochs[partition] if partition < len(record.demotion_epochs) else 0
+        return PartitionMirror(record, self._cuts[partition], promotion, skipped, demotion_epoch)

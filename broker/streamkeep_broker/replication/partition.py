@@ -13,7 +13,7 @@ from typing import Protocol
 
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
-from streamkeep_broker.mirroring.state import PartitionMirror, first_local_offset
+from streamkeep_broker.mirroring.state import PartitionMirror
 from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
 from streamkeep_broker.replication.positions import check_position, check_watermark_known
@@ -284,10 +284,10 @@ class Partition:
         producer ids belong to another cluster. This is repeated at every election, because recovery and
         replication rebuild that state from the log.
         """
-        leadership.frozen = mirror.record if mirror.is_frozen else None
+        log = self.log
+        leadership.read_only = mirror.read_only(log.epoch_end, log.log_end_offset)
         if mirror.promotion is not None and not mirror.is_mirror:
-            copied = self.log.epoch_end(mirror.promotion.leader_epoch - 1)
-            self.log.producers.forget_before(first_local_offset(mirror.promotion, copied))
+            log.producers.forget_before(mirror.first_local_offset(log.epoch_end))
 
     def change_settings(self, settings: TopicSettings) -> None:
         """Apply new topic settings.
@@ -338,12 +338,12 @@ class Partition:
     def check_clients_may_write(self) -> None:
         """Raise InternalTopicError or ReadOnlyTopicError if only brokers or a mirror link may write.
 
-        A frozen (read-only) partition passes this check, because its leader still answers retries of batches
-        that it stored earlier.
+        A frozen (read-only) partition passes this check, also after it has become a mirror, because its
+        leader still answers retries of batches that it stored earlier.
         """
         if self.is_internal:
             raise InternalTopicError(f"clients cannot write to {self.name}")
-        if self.mirror is not None and self.mirror.is_mirror:
+        if self.mirror is not None and self.mirror.is_mirror and not self.mirror.demotion_epoch:
             raise read_only_error(self.log.topic, self.mirror.record)
 
     def drops_marker(self, producer_id: int) -> bool:
@@ -484,7 +484,7 @@ class Partition:
         internal topic, and ReadOnlyTopicError for a topic that is not writable.
         """
         self.check_clients_may_write()
-        if self.mirror is not None and self.mirror.is_frozen:
+        if self.mirror is not None and (self.mirror.is_frozen or self.mirror.is_mirror):
             raise read_only_error(self.log.topic, self.mirror.record)
         log = self.log
         target = log.high_watermark if before_offset == -1 else before_offset

@@ -9,6 +9,7 @@ after the topic has become writable.
 from __future__ import annotations
 
 import asyncio
+import math
 from dataclasses import dataclass
 
 from streamkeep_broker.mirroring.frames import abort_markers, empty_frames, restamped
@@ -84,11 +85,9 @@ class MirrorAppendService(StreamService):
         self.writers: dict[Partition, Subscription] = {}
         """The current subscription of each partition that has one."""
         self.restorable_at_s: dict[Partition, float] = {}
-        """For each mirror partition that this broker leads, the monotonic time from which its lag is
-        measured.
-
-        It is when the link requested the latest snapshot of the source cluster (restore point) that has been
-        copied. Until the mirror link reports one, it is when this broker became the leader.
+        """For each mirror partition that this broker leads, when its link requested the latest stored restore
+        point, by the monotonic clock. It is minus infinity until the link reports that time, because the link
+        may have been down for long before this broker became the leader.
         """
         partitions.on_leadership.append(self._leadership_changed)
 
@@ -111,7 +110,7 @@ class MirrorAppendService(StreamService):
 
     def _leadership_changed(self, partition: Partition) -> None:
         if partition.leads and partition.log.is_mirror:
-            self.restorable_at_s.setdefault(partition, self.clock.monotonic())
+            self.restorable_at_s.setdefault(partition, -math.inf)
         else:
             self.restorable_at_s.pop(partition, None)
         if (writer := self.writers.get(partition)) is not None:

@@ -13,6 +13,8 @@ from streamkeep_broker.log.producers.transaction_states import OpenTransaction
 from streamkeep_broker.replication.leadership_check import LeadershipCheck
 from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_common.errors import StreamkeepError, to_proto
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.mirroring import OWN_PRODUCER_IDS
 from streamkeep_common.seams import CallInfo
 from streamkeep_proto.v1.broker_pb2 import (
     DescribeProducersRequest,
@@ -52,6 +54,11 @@ class ProducersService:
                 self._block = self._block or await self._allocate_block()
         except StreamkeepError as error:
             _logger.info("could not prefetch producer ids: %s", error)
+
+    def image_changed(self, image: ClusterImage) -> None:
+        """Discard producer ids that predate the cluster's first mirror topic; see OWN_PRODUCER_IDS."""
+        if self._block.start < OWN_PRODUCER_IDS.start <= image.next_producer_id:
+            self._block = range(0)
 
     async def init_producer(self, _request: InitProducerRequest, _call: CallInfo) -> InitProducerResponse:
         """Return a new producer id with epoch 0."""

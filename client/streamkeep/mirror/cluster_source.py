@@ -136,5 +136,6 @@ def _source_topic(topic: TopicInfo) -> SourceTopic:
         len(topic.partitions),
         {each.name: each.value for each in topic.settings if not each.is_default},
         is_writable=mirror.state == TOPIC_WRITABLE,
-        mirror_of=mirror.link if mirror.state in (TOPIC_MIRROR, TOPIC_PROMOTING) else "",
+        mirror_of=mirror.peer_cluster_id if mirror.state in (TOPIC_MIRROR, TOPIC_PROMOTING) else "",
+        generation=mirror.generation,
     )

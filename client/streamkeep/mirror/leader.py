@@ -131,7 +131,8 @@ class Leader:
         planning.check_clusters(
             config, source.cluster_id, destination.cluster_id, destination.topics.values()
         )
-        plans, has_changed = planning.plan_topics(config, source, destination.topics), False
+        plans = planning.plan_topics(config, source, destination.cluster_id, destination.topics)
+        has_changed = False
         for what in [each for each in self._errors if each.startswith("update topic ")]:
             if what.removeprefix("update topic ") not in plans:
                 del self._errors[what]
@@ -140,7 +141,7 @@ class Leader:
                 has_changed |= await self._update(plan, source.cluster_id)
         if has_changed:
             await destination.refresh()
-            plans = planning.plan_topics(config, source, destination.topics)
+            plans = planning.plan_topics(config, source, destination.cluster_id, destination.topics)
         for name, plan in plans.items():
             before = (self._plans or {}).get(name)
             if before is None or before.state is not plan.state:

@@ -62,10 +62,10 @@ def check_clusters(
 
 
 def plan_topics(
-    config: LinkConfig, source: SourceCluster, destination: Mapping[str, TopicInfo]
+    config: LinkConfig, source: SourceCluster, destination_id: str, destination: Mapping[str, TopicInfo]
 ) -> dict[str, TopicPlan]:
     """Return the plan of each topic that the link selects or has copied, sorted by name."""
-    names = {name for name, each in source.topics.items() if each.mirror_of != config.name}
+    names = {name for name, each in source.topics.items() if each.mirror_of != destination_id}
     names |= {name for name, each in destination.items() if each.mirror.link == config.name}
     names |= {each for each in config.topics if WILDCARD not in each and config.selects_topic(each)}
     plans = {}
@@ -74,7 +74,7 @@ def plan_topics(
         if ours is not None and ours.mirror.link == config.name:
             state, detail = _state_of_mirror(config, theirs, ours)
         else:
-            state, detail = _state_without_mirror(config, theirs, ours)
+            state, detail = _state_without_mirror(theirs, destination_id, ours)
         plans[name] = TopicPlan(state, detail, theirs, ours)
     return plans
 
@@ -94,12 +94,12 @@ def _state_of_mirror(config: LinkConfig, source: SourceTopic | None, topic: Topi
 
 
 def _state_without_mirror(
-    config: LinkConfig, source: SourceTopic | None, topic: TopicInfo | None
+    source: SourceTopic | None, destination_id: str, topic: TopicInfo | None
 ) -> tuple[State, str]:
     if source is None:
         return State.MISSING, "the source has no such topic, or ACLs hide it from the link"
-    if source.mirror_of == config.name:
-        return State.CONFLICT, "the source topic is a mirror of this link, which now runs in reverse"
+    if source.mirror_of == destination_id:
+        return State.CONFLICT, "the source topic is itself a mirror of the destination cluster"
     if topic is None:
         return State.CREATING, ""
     if source.origin_id == (topic.mirror.origin_id or topic.topic_id):
@@ -115,6 +115,7 @@ def new_mirror(link: str, cluster_id: str, source: SourceTopic) -> NewTopic:
         peer_cluster_id=cluster_id,
         peer_topic_id=source.topic_id,
         origin_id=source.origin_id,
+        generation=source.generation,
     )
     settings = _copied(source.settings)
     return NewTopic(name=source.name, partitions=source.partitions, settings=settings, mirror=mirror)

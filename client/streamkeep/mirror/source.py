@@ -25,7 +25,9 @@ class SourceTopic(NamedTuple):
     """Kafka settings that have no counterpart in Streamkeep, as NAME=VALUE."""
     is_writable: bool = True
     mirror_of: str = ""
-    """The name of the link that copies into this topic, if it is a mirror itself."""
+    """The id of the cluster from which this topic is copied, if it is a mirror itself."""
+    generation: int = 0
+    """The number of promotions in the topic's history."""
 
 
 class SourceCluster(NamedTuple):

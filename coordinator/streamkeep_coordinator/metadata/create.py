@@ -28,7 +28,7 @@ from streamkeep_coordinator.metadata.limits import (
     MAX_NEW_PARTITIONS_PER_REQUEST,
     MAX_PARTITIONS_PER_CLUSTER,
 )
-from streamkeep_coordinator.metadata.mirrors import check_may_change, new_mirror
+from streamkeep_coordinator.metadata.mirrors import check_may_change, new_mirror, separate_producer_ids
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
 from streamkeep_coordinator.metadata.placement.placement import (
     Placed,
@@ -112,7 +112,7 @@ def create_topic(
     for name, value in settings.items():
         records.append(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))
     if new.HasField("mirror"):
-        records.append(new_mirror(draft.image, topic, count, new.mirror))
+        records += [new_mirror(draft.image, topic, count, new.mirror), *separate_producer_ids(draft.image)]
     draft.write(*records, *_new_partitions(draft.image, topic, count, replicas))
     return success(draft.image.topics[topic_id])
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from hashlib import sha256
 from typing import TypeVar
 
 from streamkeep_common.errors import (
@@ -15,7 +16,7 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
 from streamkeep_common.limits import ID_BYTES
-from streamkeep_common.mirroring import MIRROR_STATES, read_only_error, state_name
+from streamkeep_common.mirroring import MIRROR_STATES, OWN_PRODUCER_IDS, read_only_error, state_name
 from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.limits import MAX_NEW_PARTITIONS_PER_REQUEST, MAX_TEXT
@@ -35,11 +36,14 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MirrorCut,
     MirrorPromotion,
     MirrorRecord,
+    ProducerIdsRecord,
     TopicState,
 )
 
 MAX_OFFSET = 2**62
 """The highest offset that a change may name. It leaves a log room to grow."""
+
+MAX_GENERATION = 2**32 - 1
 
 MAX_ENTRY_BYTES = 2 << 20
 """The limit on the mirror records of one request, which must fit into one metadata log entry."""
@@ -74,6 +78,8 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
         mirrors.append(mirror)
         new_epochs = [Change(each, each.leader_and_isr, new_leader_epoch=True) for each in topic.partitions]
         draft.write(MetadataRecord(mirror=mirror), *partition_change_records(topic.topic_id, new_epochs))
+    if any(each.state == TOPIC_MIRROR for each in mirrors):
+        draft.write(*separate_producer_ids(image))
     response = AlterMirrorsResponse(mirrors=mirrors)
     if response.ByteSize() > MAX_ENTRY_BYTES:
         raise InvalidRequestError(
@@ -94,6 +100,14 @@ def new_mirror(
         topic_id=topic.topic_id, state=TOPIC_MIRROR, origin_id=change.origin_id or topic.topic_id
     )
     return MetadataRecord(mirror=_next_record(topic.name, empty, change, [1] * partitions))
+
+
+def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
+    """Return the record that moves the next producer id into OWN_PRODUCER_IDS, unless that has been done."""
+    if image.next_producer_id >= OWN_PRODUCER_IDS.start:
+        return []
+    position = int.from_bytes(sha256(image.cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)
+    return [MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=OWN_PRODUCER_IDS[position]))]
 
 
 def check_may_change(topic: TopicImage, mirror_version: int) -> None:
@@ -189,8 +203,20 @@ def _next_record(
         promotions=promotions or before.promotions,
         last_cut_version=before.version + 1 if cuts else before.last_cut_version,
     )
+    _add_history(record, before, change, epochs)
     record.DiscardUnknownFields()  # a newer client's field in the metadata log would stop every process
     return record
+
+
+def _add_history(
+    record: MirrorRecord, before: MirrorRecord, change: MirrorChange, epochs: Sequence[int]
+) -> None:
+    """Set the generation and the demotion epochs of a topic's next mirror record."""
+    was_mirror, is_mirror = before.state in MIRROR_STATES, record.state in MIRROR_STATES
+    generation = max(before.generation, change.generation)
+    record.generation = min(generation + 1, MAX_GENERATION) if was_mirror and not is_mirror else generation
+    if is_mirror:
+        record.demotion_epochs.extend(before.demotion_epochs if was_mirror else epochs)
 
 
 def _uncovered(earlier: Iterable[MirrorCut], new: Iterable[MirrorCut]) -> list[MirrorCut]:

@@ -2832,6 +2832,7 @@ class MirrorChange(_message.Message):
     CUTS_FIELD_NUMBER: _builtins.int
     BRANCHES_FIELD_NUMBER: _builtins.int
     PROMOTIONS_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     expected_version: _builtins.int
@@ -2852,6 +2853,8 @@ class MirrorChange(_message.Message):
     """The source topic's origin id when a mirror is created; empty = the new topic's own id. For an existing topic it
     must be empty or equal to the topic's origin id.
     """
+    generation: _builtins.int
+    """The source topic's MirrorRecord.generation, when a topic becomes a mirror. A topic's generation never decreases."""
     @_builtins.property
     def cuts(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.MirrorCut]:
         """New cuts, at most one per partition. Only allowed if the new state is TOPIC_MIRROR or TOPIC_PROMOTING."""
@@ -2881,10 +2884,11 @@ class MirrorChange(_message.Message):
         cuts: _abc.Iterable[_metadata_pb2.MirrorCut] | None = ...,
         branches: _abc.Iterable[_metadata_pb2.MirrorBranch] | None = ...,
         promotions: _abc.Iterable[_metadata_pb2.MirrorPromotion] | None = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "cuts", b"cuts", "expected_version", b"expected_version", "generation", b"generation", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

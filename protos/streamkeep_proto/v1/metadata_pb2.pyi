@@ -1160,6 +1160,8 @@ class MirrorRecord(_message.Message):
     PROMOTIONS_FIELD_NUMBER: _builtins.int
     CHANGE_ID_FIELD_NUMBER: _builtins.int
     LAST_CUT_VERSION_FIELD_NUMBER: _builtins.int
+    DEMOTION_EPOCHS_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     state: Global___TopicState.ValueType
@@ -1180,6 +1182,10 @@ class MirrorRecord(_message.Message):
     """The version that added the latest cut; 0 = none. State that was derived from the records of an earlier version
     may include records that no longer exist.
     """
+    generation: _builtins.int
+    """The number of promotions in the topic's history, in any cluster. A mirror has its source's generation, and a
+    promotion adds one, so of two writable copies the one with the greater generation was promoted later.
+    """
     @_builtins.property
     def cuts(self) -> _containers.RepeatedCompositeFieldContainer[Global___MirrorCut]:
         """The truncations that a replica must apply before it leads, oldest first. A cut is dropped when a later one
@@ -1193,6 +1199,12 @@ class MirrorRecord(_message.Message):
     @_builtins.property
     def promotions(self) -> _containers.RepeatedCompositeFieldContainer[Global___MirrorPromotion]:
         """Where the topic last changed from a mirror to a writable topic, by partition."""
+
+    @_builtins.property
+    def demotion_epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For a frozen topic that has become a mirror: the first leader epoch in which it was one, by partition number. The
+        coordinator sets it, and clears it at the next promotion.
+        """
 
     def __init__(
         self,
@@ -1209,10 +1221,12 @@ class MirrorRecord(_message.Message):
         promotions: _abc.Iterable[Global___MirrorPromotion] | None = ...,
         change_id: _builtins.bytes = ...,
         last_cut_version: _builtins.int = ...,
+        demotion_epochs: _abc.Iterable[_builtins.int] | None = ...,
+        generation: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "change_id", b"change_id", "cuts", b"cuts", "last_cut_version", b"last_cut_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["branches", b"branches", "change_id", b"change_id", "cuts", b"cuts", "demotion_epochs", b"demotion_epochs", "generation", b"generation", "last_cut_version", b"last_cut_version", "link", b"link", "origin_id", b"origin_id", "peer_cluster_id", b"peer_cluster_id", "peer_topic_id", b"peer_topic_id", "promotions", b"promotions", "state", b"state", "topic_id", b"topic_id", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

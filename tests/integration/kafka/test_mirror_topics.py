@@ -30,8 +30,8 @@ def cluster():
         yield cluster
 
 
-async def copy(bootstrap, name):
-    """Create a mirror whose copied producers have the ids that this cluster hands out first."""
+async def copy(bootstrap, name, producer_id=1):
+    """Create a mirror in which a copied producer with this id has written its first batch."""
     async with Client(bootstrap) as client:
         cut = {"offset": 100, "kind": CUT_RESTART}
         change = MirrorChange(state=TOPIC_MIRROR, link="east-west", peer_cluster_id="east", cuts=[cut])
@@ -47,7 +47,8 @@ async def copy(bootstrap, name):
             return writer
 
         writer = await eventually(subscribe)
-        await writer.push(compacted(100, 110, 105, b"k", b"compacted") + frame(110, b"plain", sequence=0))
+        await writer.push(compacted(100, 110, 105, b"k", b"compacted"))
+        await writer.push(frame(110, b"plain", producer_id=producer_id, sequence=0))
         await writer.push(frame(111, b"aborted", producer_id=2, sequence=0, transactional=True))
         await writer.push(frame(112, b"committed", producer_id=3, sequence=0, transactional=True))
         await writer.push(
@@ -108,6 +109,29 @@ def test_kafka_clients_read_a_mirror_and_can_write_only_after_its_promotion(clus
 
     asyncio.run(eventually(write))
     assert read(cluster, "orders") == {**COPIED, END: b"new"}
+
+
+def test_a_kafka_producer_is_not_taken_for_a_copied_producer_with_its_id(cluster):
+    async def producer_id():
+        async with Admin(cluster.bootstrap) as admin:
+            (described,) = (await admin.describe_producers("scratch", 0)).producers
+            return described.producer_id
+
+    cluster.create_topic("scratch", partitions=1)
+    producer = confluent_kafka.Producer(
+        {"bootstrap.servers": cluster.kafka_bootstrap, "enable.idempotence": True}
+    )
+    assert send(producer, "scratch", b"x") == 0
+    topic_id = asyncio.run(copy(cluster.bootstrap, "colliding", asyncio.run(producer_id())))
+    asyncio.run(promote(cluster.bootstrap, topic_id))
+
+    async def wait_for_promotion():
+        async with Admin(cluster.bootstrap) as admin:
+            await admin.wait_until_ready("colliding")
+
+    asyncio.run(wait_for_promotion())
+    assert send(producer, "colliding", b"new") == END
+    assert read(cluster, "colliding") == {**COPIED, END: b"new"}
 
 
 def test_streamctl_shows_the_state_of_a_topic_and_why_it_cannot_be_written(cluster, tmp_path):

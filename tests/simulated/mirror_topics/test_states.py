@@ -1,5 +1,7 @@
 """Who may write to a topic in each of its states, and what MirrorAppend stores."""
 
+import math
+
 import pytest
 
 from streamkeep import Producer, errors
@@ -12,6 +14,7 @@ from streamkeep_proto.v1.broker_pb2 import COMPACTED_END, EARLIEST, ISOLATION_UN
 from streamkeep_proto.v1.errors_pb2 import STALE_MIRROR_VERSION, UNKNOWN_MIRROR_VERSION
 from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest
 from streamkeep_proto.v1.metadata_pb2 import (
+    CUT_DIVERGED,
     CUT_RESTART,
     TOPIC_FROZEN,
     TOPIC_MIRROR,
@@ -142,6 +145,31 @@ async def test_a_frozen_topic_answers_retries_and_refuses_new_batches_until_it_t
     assert await topic.produce(batch_of([b"new"], producer_id=900, sequence=1)) == 1
 
 
+@staged(brokers=3)
+async def test_a_former_source_answers_the_retries_of_its_own_producers_only(stage):
+    """A producer that was disconnected during a switchover must learn that its batch was stored."""
+    topic = Topic(stage, "in")
+    stored, cut = batch_of([b"stored"], producer_id=900), batch_of([b"cut"], producer_id=901)
+    assert [await topic.produce(each) for each in (stored, cut)] == [0, 1]
+    await topic.alter(TOPIC_FROZEN)
+    await topic.cut(1, CUT_DIVERGED)
+    await (await topic.subscribe()).push(frame(1, b"copied", producer_id=902, sequence=0))
+    refused = [cut, batch_of([b"new"], producer_id=900, sequence=1), batch_of([b"new"], producer_id=902)]
+
+    async def check():
+        assert await topic.produce(stored) == 0
+        for batch in refused:
+            with pytest.raises(errors.ReadOnlyTopicError):
+                await topic.produce(batch)
+
+    await check()
+    leader = await topic.leader()
+    stage.cluster.brokers[leader].kill()
+    await stage.cluster.start_broker(leader)
+    await check()
+    assert isinstance((await stage.admin.delete_records({("in", 0): 1}))["in", 0], errors.ReadOnlyTopicError)
+
+
 @staged()
 async def test_a_frozen_log_lets_open_transactions_end_and_then_stands_still(stage):
     topic, producer = Topic(stage, "out"), await stage.producer()
@@ -253,5 +281,11 @@ async def test_the_lag_keeps_growing_while_the_link_is_dead_and_ends_with_the_pr
     writer.stream.cancel()
     await stage.sleep(10)
     assert lags() == [pytest.approx(12, abs=0.5)]
+    stage.cluster.brokers[1].kill()
+    await stage.cluster.start_broker(1)
+    writer = await topic.subscribe()
+    assert lags() == [math.inf], "a new leader must not end the alert"
+    await writer.push(lag_ms=3_000)
+    assert lags() == [pytest.approx(3, abs=0.5)]
     await topic.promote(0)
     await eventually(has_no_lag)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Mapping
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import Appended, PartitionLog
 from streamkeep_broker.log.producers.producer_states import Duplicate
+from streamkeep_broker.mirroring.state import ReadOnly
 from streamkeep_broker.replication.leading.deletions import Deletions, PendingDeletion
 from streamkeep_broker.replication.leading.followers import Followers, Subscription
 from streamkeep_broker.replication.leading.in_sync import least_acknowledged_end
@@ -33,7 +34,6 @@ from streamkeep_common.records import TRANSACTIONAL, check_produced_batch
 from streamkeep_common.records.check import ConvertedRecords, check_converted_batch
 from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.coordinator_pb2 import InSyncMember
-from streamkeep_proto.v1.metadata_pb2 import MirrorRecord
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 
@@ -94,10 +94,8 @@ class Leadership:
     ) -> None:
         self.leader_epoch = image.leader_epoch
         self.epoch_start_offset = log.log_end_offset
-        self.frozen: MirrorRecord | None = None
-        """The topic's mirroring metadata if the topic is frozen (read-only) in this leader epoch, or else
-        None.
-        """
+        self.read_only: ReadOnly | None = None
+        """The retries that may be acknowledged if the topic is frozen or a mirror, or else None."""
         self._image = image
         self._log = log
         self._logs = logs
@@ -215,8 +213,8 @@ class Leadership:
         now_ms = self._clock.now_ms()
         stored: Appended | Duplicate | None = None
         if not is_own:
-            if self.frozen is not None:
-                stored = self._find_retried(batch, converted, self.frozen)
+            if self.read_only is not None:
+                stored = self._find_retried(batch, converted, self.read_only)
             else:
                 stored = self._check_produced(batch, payload, converted, now_ms=now_ms)
         if stored is None:
@@ -259,13 +257,17 @@ class Leadership:
         self.check_waiters()
 
     def _find_retried(
-        self, batch: RecordBatch, converted: ConvertedRecords | None, frozen: MirrorRecord
+        self, batch: RecordBatch, converted: ConvertedRecords | None, read_only: ReadOnly
     ) -> Duplicate:
         """Return the original offsets of a retried batch that was stored before its topic became read-only.
 
         Raises DuplicateSequenceError if those offsets are no longer known, and ReadOnlyTopicError for any
         batch that is not a duplicate.
         """
+        state = self._log.producers.by_id.get(batch.producer_id)
+        # A copied batch may have the same producer id and sequence as a local producer's new batch.
+        if state is None or any(each.base_offset not in read_only.local_offsets for each in state.batches):
+            raise read_only_error(self._log.topic, read_only.record)
         try:
             stored = self._find_stored(batch, converted)
         except DuplicateSequenceError:
@@ -273,7 +275,7 @@ class Leadership:
         except StreamkeepError:  # such as the gap in the sequence that the previous refusal has left
             stored = None
         if stored is None:
-            raise read_only_error(self._log.topic, frozen)
+            raise read_only_error(self._log.topic, read_only.record)
         return stored
 
     def _check_produced(

@@ -120,7 +120,8 @@ class Demotion:
         for topic in self._old:
             change = change_to(TOPIC_MIRROR, topic)
             change.link, change.peer_cluster_id = self._config.name, cluster_id
-            change.peer_topic_id = self._promoted[topic.name].topic_id
+            promoted = self._promoted[topic.name]
+            change.peer_topic_id, change.generation = promoted.topic_id, promoted.mirror.generation
             partitions = [planned[each] for each in plans.partitions_in([topic])]
             change.cuts.extend(each.cut for each in partitions if each.cut is not None)
             changes.append(change)

@@ -80,6 +80,8 @@ async def failover(
         selected = plans.select_topics(link, await topics_of_link(destination, link), topics)
         mirrors, report = plans.plan_failover(selected)
         if mirrors:
+            state = await _read_state(destination, link, is_final=False)
+            report.warnings += plans.uncopied_warnings(state, mirrors, is_whole_link=not topics)
             promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
             await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
         return report
@@ -123,7 +125,7 @@ class Promotion:
         if uncut := self._uncut(mirrors):
             await self._checked_state(uncut)
             promoting = await self.stop_copying(uncut)
-            state = await self._read_state(is_final=True)
+            state = await _read_state(self._client, self._link, is_final=True)
             cut += await apply(self._client, promoting, await self.prepare(promoting, state, TOPIC_PROMOTING))
         self._progress("aborting open transactions and making the topics writable")
         ends = await self._close_logs(cut, skip)
@@ -173,19 +175,8 @@ class Promotion:
             )
         return [each for each in mirrors if not plans.is_cut(each)]
 
-    async def _read_state(self, *, is_final: bool) -> LinkState:
-        """Read the link's state. With `is_final`, first end the transaction of a link that may have
-        crashed."""
-        try:
-            if is_final:
-                async with state_writer(self._client, self._link):
-                    return await read_state(self._client, self._link)
-            return await read_state(self._client, self._link, wait=False)
-        except UnknownTopicError:
-            return LinkState()
-
     async def _checked_state(self, mirrors: Sequence[TopicInfo]) -> LinkState:
-        state = await self._read_state(is_final=False)
+        state = await _read_state(self._client, self._link, is_final=False)
         if not self._keep_all and not any(map(state.point_of, mirrors)):
             raise MirrorOperationError(
                 f"link {self._link} has stored no restore point for {listed(each.name for each in mirrors)}, "
@@ -299,6 +290,17 @@ class Promotion:
 
         async with aclosing(MirrorAppends(self._client)) as appends:
             return await for_each(self._client, partitions, partial(close, appends))
+
+
+async def _read_state(client: Client, link: str, *, is_final: bool) -> LinkState:
+    """Read a link's state. With `is_final`, first end the transaction that the link may have left open."""
+    try:
+        if is_final:
+            async with state_writer(client, link):
+                return await read_state(client, link)
+        return await read_state(client, link, wait=False)
+    except UnknownTopicError:
+        return LinkState()
 
 
 async def _first_lost(logs: LogReader, partition: TopicPartition, point_offset: int, end_offset: int) -> int:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.planning import State
 from streamkeep.mirror.points import partitions_of, point_of_partition
 from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
@@ -22,6 +23,8 @@ DEFAULT_SKIP: Final = 10_000_000
 MAX_SKIP: Final = 2**32
 
 _NAMES_SHOWN: Final = 5
+_NOT_COPYING: Final = (State.STOPPED, State.SOURCE_GONE, State.UNSELECTED)
+_WITHOUT_MIRROR: Final = (State.CREATING, State.MISSING, State.CONFLICT)
 
 Positions = dict[tuple[str, int], int]
 """A topic's offsets, by group name and partition number. The group "" stands for the log ends."""
@@ -176,7 +179,7 @@ def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
             f"cluster, so there is no failover to fail back from",
             advice="Finish the failover first. If it went the other way, add or remove --reverse.",
         )
-    if not promoted.mirror.branches or _last_promotion(source) > _last_promotion(promoted):
+    if not promoted.mirror.branches or source.mirror.generation > promoted.mirror.generation:
         raise MirrorOperationError(
             f"the latest failover of topic {source.name} was to the source cluster, not from it",
             advice="Add or remove --reverse.",
@@ -190,10 +193,19 @@ def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
         )
 
 
-def _last_promotion(topic: TopicInfo) -> tuple[int, int]:
-    """Return a value that is greater for whichever copy of a topic was promoted later."""
-    mirror = topic.mirror
-    return sum(each.offset for each in mirror.branches), sum(each.offset for each in mirror.promotions)
+def uncopied_warnings(state: LinkState, mirrors: Iterable[TopicInfo], *, is_whole_link: bool) -> list[str]:
+    """Return a failover's warnings about the topics that the link was not copying when it last reported."""
+    names, reported = {each.name for each in mirrors}, state.status.topics
+    stale = [each for each in reported if each.topic in names and each.state in _NOT_COPYING]
+    absent = [each for each in reported if each.topic not in names and each.state in _WITHOUT_MIRROR]
+    warnings = []
+    if stale:
+        topics = listed(f"{each.topic} ({each.state})" for each in stale)
+        warnings.append(f"the link had stopped copying {topics}, so their records may be out of date")
+    if absent and is_whole_link:
+        topics = listed(f"{each.topic} ({each.state})" for each in absent)
+        warnings.append(f"the link has no mirror of {topics}, so the failover does not include them")
+    return warnings
 
 
 def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:
