@@ -2,6 +2,7 @@
 
 import json
 import re
+import ssl
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote, urlsplit
@@ -12,9 +13,10 @@ class MockRegistry:
 
     While `status` is set, every request gets that status, or is dropped if it is 0. With `authorization`,
     requests need that header. `serialized` maps a schema's text to its answer for `format=serialized`.
+    With `certificate`, which is a certificate file and a key file, the registry serves HTTPS.
     """
 
-    def __init__(self):
+    def __init__(self, certificate=None):
         self.schemas, self.subjects, self.serialized, self.requests = [], {}, {}, []
         self.status = self.authorization = None
         self._lock = threading.Lock()
@@ -22,6 +24,11 @@ class MockRegistry:
         self._server.registry = self
         self._thread = threading.Thread(target=self._server.serve_forever, args=[0.01])
         self.url = f"http://127.0.0.1:{self._server.server_port}"
+        if certificate:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(*certificate)
+            self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
+            self.url = self.url.replace("http:", "https:")
 
     def __enter__(self):
         self._thread.start()

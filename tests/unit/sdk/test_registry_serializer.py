@@ -4,6 +4,7 @@ import asyncio
 import json
 from base64 import b64encode
 from datetime import UTC, datetime
+from ipaddress import ip_address
 
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
@@ -11,6 +12,7 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from cryptography import x509
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 
 from streamkeep import Consumer, Producer, QueueConsumer, blocking
@@ -24,6 +26,7 @@ from streamkeep.serializers.registry import (
 from streamkeep.streams import App
 from streamkeep.tables import TopicTable
 from streamkeep.testing import Cluster
+from streamkeep_local.certificates import Authority
 from streamkeep_proto.v1.errors_pb2 import Error
 from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
 from streamkeep_proto.v1.groups_pb2 import Subscription
@@ -91,6 +94,40 @@ def test_avro_passes_both_ways(registry, confluent, schema, value):
     assert AvroDeserializer(confluent)(ours.encode(value), CONTEXT) == value
     theirs = AvroSerializer(confluent, json.dumps(schema))(value, CONTEXT)
     assert RegistrySerializer(registry.url).decode(theirs) == ours.decode(theirs) == value
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "payload"),
+    [
+        (["shop.Refund", "shop.Order"], {"n": 1}, b"\2\2"),
+        ({"type": "array", "items": "shop.Order"}, [{"n": 1}], b"\2\2\0"),
+        ({"type": "map", "values": "shop.Refund"}, {"k": {"n": 1, "of": {"n": 2}}}, b"\2\2k\2\4\0"),
+        ("shop.Order", {"n": 1}, b"\2"),
+    ],
+)
+def test_any_avro_type_may_refer_to_other_subjects(registry, schema, value, payload):
+    order, refund = ({"name": f"shop.{each}", "subject": each, "version": 1} for each in ("Order", "Refund"))
+    registry.add("Order", record(name="shop.Order"))
+    registry.add("Refund", record({"name": "of", "type": "Order"}, name="shop.Refund"), references=[order])
+    data = registry.add(SUBJECT, json.dumps(schema), references=[order, refund]).to_bytes(5) + payload
+
+    assert RegistrySerializer(registry.url).decode(data) == value
+    assert RegistrySerializer(registry.url, SUBJECT).encode(value) == data
+
+
+@pytest.mark.parametrize(
+    ("schema", "value", "message"),
+    [({"type": "string", "logicalType": "uuid"}, "none", "UUID"), ({"type": "double"}, 10**400, "too large")],
+    ids=["uuid", "double"],
+)
+def test_a_value_that_avro_cannot_represent_is_refused(registry, schema, value, message):
+    with pytest.raises(ValueError, match=message):
+        RegistrySerializer(registry.url, SUBJECT, schema).encode(value)
+
+
+def test_an_unresolved_json_reference_is_a_fault_of_the_schema(registry):
+    with pytest.raises(SchemaRegistryError, match=r"refers to 'other\.json'"):
+        RegistrySerializer(registry.url, SUBJECT, {"$ref": "other.json"}, schema_type="JSON").encode({})
 
 
 def test_json_passes_both_ways(registry, confluent):
@@ -349,3 +386,35 @@ async def test_a_producer_registers_when_it_starts_and_retries_an_outage(cluster
             await patient.send(topic, b"value", key="seven")
     finally:
         await patient.close()
+
+
+# --- HTTPS ---
+
+
+def test_https_needs_a_trusted_certificate_for_the_registrys_address(tmp_path):
+    authority = Authority(tmp_path)
+    right = authority.issue("right", names=[x509.IPAddress(ip_address("127.0.0.1"))])
+    with MockRegistry(right) as registry:
+        ours = RegistrySerializer(registry.url, SUBJECT, record(), ca_file=authority.ca_file)
+        assert ours.decode(ours.encode({"n": 1})) == {"n": 1}
+        with pytest.raises(SchemaRegistryError, match="is not trusted"):
+            RegistrySerializer(registry.url, SUBJECT, record()).encode({"n": 1})
+    with MockRegistry(authority.issue("wrong", names=[x509.DNSName("other.test")])) as registry:
+        ours = RegistrySerializer(registry.url, SUBJECT, record(), token="secret", ca_file=authority.ca_file)
+        with pytest.raises(SchemaRegistryError, match="is not trusted"):
+            ours.encode({"n": 1})
+        assert registry.requests == []
+
+
+def test_https_to_a_plain_registry_is_an_error_and_not_an_outage(registry):
+    ours = RegistrySerializer(registry.url.replace("http:", "https:"), SUBJECT, record(), timeout_ms=5_000)
+    with pytest.raises(SchemaRegistryError, match="does not use TLS") as raised:
+        ours.encode({"n": 1})
+    assert not isinstance(raised.value, SchemaRegistryUnavailableError)
+
+
+@pytest.mark.parametrize("name", ["missing.crt", "text.crt"])
+def test_an_unusable_ca_file_is_named(tmp_path, name):
+    (tmp_path / "text.crt").write_text("not a certificate")
+    with pytest.raises(ValueError, match=name):
+        RegistrySerializer("https://localhost", ca_file=tmp_path / name)

@@ -30,6 +30,8 @@ _MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 _NOT_FOUND_CODES = range(40_400, 40_500)
 """The registry's codes for a missing subject, version or schema. A wrong URL gives a plain 404 instead."""
 _TRANSIENT_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+_NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER",)
+"""How OpenSSL reports a server that answers the handshake in plain text."""
 
 _logger = get_logger(__name__)
 
@@ -81,7 +83,7 @@ class RegistryClient:
         has_https = any(each.scheme == "https" for each in self._addresses)
         if ca_file is not None and not has_https:
             raise ValueError("a CA file for the schema registry needs an https:// URL")
-        self._tls = ssl.create_default_context(cafile=ca_file) if has_https else None
+        self._tls = _tls_context(ca_file) if has_https else None
         self.url = url
 
     def by_id(self, schema_id: int, *, serialized: bool = False) -> Schema:
@@ -131,6 +133,10 @@ class RegistryClient:
         except ssl.SSLCertVerificationError as error:
             raise SchemaRegistryError(f"{where} is not trusted: {error.verify_message}") from error
         except (OSError, HTTPException) as error:
+            if isinstance(error, ssl.SSLError) and error.reason in _NOT_TLS_REASONS:
+                raise SchemaRegistryError(
+                    f"{where} does not use TLS", advice="Check the port, or use an http:// URL."
+                ) from error
             problem = f"cannot be reached: {error}"
         else:
             answer = _parse_answer(data)
@@ -158,6 +164,13 @@ def _parse_url(url: str) -> SplitResult:
     if address.scheme not in ("http", "https") or not address.hostname or address.port == 0 or not is_plain:
         raise ValueError(f"{url!r} is not a schema registry URL such as http://localhost:8081")
     return address
+
+
+def _tls_context(ca_file: str | PathLike[str] | None) -> ssl.SSLContext:
+    try:
+        return ssl.create_default_context(cafile=ca_file)
+    except OSError as error:
+        raise ValueError(f"cannot load the schema registry's CA file {ca_file}: {error}") from error
 
 
 def _authorization(user: str | None, password: str | None, token: str | None) -> dict[str, str]:

@@ -18,7 +18,7 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
-from streamkeep.serializers import JSON
+from streamkeep.serializers import JSON, SchemaRegistryError
 from streamkeep.serializers.protobuf import ProtobufSerializer
 
 MAX_NESTING = 100
@@ -44,6 +44,9 @@ class AvroFormat:
         for each in imports.values():
             fastavro.parse_schema(json.loads(each), named)
         self.schema: Any = fastavro.parse_schema(json.loads(text), named)
+        if imports:  # fastavro keeps the imported types only with a top-level record.
+            self.schema = fastavro.parse_schema(_inline_types(self.schema, named, set()))
+        self._has_uuid = any('"uuid"' in each for each in (text, *imports.values()))
         self._reader = None if reader is None or reader.schema == self.schema else reader.schema
         self._is_raw = self.schema in ("bytes", {"type": "bytes"})
         """Confluent's serializers write a top-level `bytes` value without its length."""
@@ -52,11 +55,15 @@ class AvroFormat:
         out = BytesIO()
         try:
             fastavro.validate(value, self.schema)  # The writer alone would accept an int of 40 bits.
+            if self._is_raw:
+                return bytes(value)
+            fastavro.schemaless_writer(out, self.schema, value, strict_allow_default=True)
         except fastavro.validation.ValidationError as error:
             raise ValueError("; ".join(map(str, error.errors))) from None
-        if self._is_raw:
-            return bytes(value)
-        fastavro.schemaless_writer(out, self.schema, value, strict_allow_default=True)
+        except OverflowError as error:
+            raise ValueError(str(error)) from None
+        if self._has_uuid:  # fastavro writes any string as a UUID, and then cannot read it.
+            fastavro.schemaless_reader(BytesIO(out.getvalue()), self.schema, None)
         return out.getvalue()
 
     def decode(self, payload: bytes) -> Any:
@@ -81,6 +88,7 @@ class JsonFormat:
     def __init__(self, text: str, imports: Mapping[str, str]) -> None:
         from jsonschema.validators import Draft7Validator, validator_for
         from referencing import Registry, Resource
+        from referencing.exceptions import Unresolvable
         from referencing.jsonschema import DRAFT7
 
         schema = json.loads(text)
@@ -90,11 +98,18 @@ class JsonFormat:
         validator = validator_for(schema, Draft7Validator)
         validator.check_schema(schema)
         self._validator = validator(schema, registry=Registry().with_resources(resources))
+        self._unresolvable = Unresolvable
 
     def encode(self, value: Any) -> bytes:
         payload = JSON.encode(value)
-        for error in self._validator.iter_errors(JSON.decode(payload)):
-            raise ValueError(f"{error.json_path}: {error.message}")
+        try:
+            for error in self._validator.iter_errors(JSON.decode(payload)):
+                raise ValueError(f"{error.json_path}: {error.message}")
+        except self._unresolvable as error:
+            raise SchemaRegistryError(
+                f"the JSON Schema refers to {error.ref!r}, which is not among its registered references",
+                advice="Register the schema with its references, and pass only the subject.",
+            ) from None
         return payload
 
 
@@ -152,6 +167,28 @@ class DescriptorFormat:
         proto.name = name
         self._loaded.add(name)
         return self._pool.AddSerializedFile(proto.SerializeToString())
+
+
+def _inline_types(schema: Any, named: Mapping[str, Any], defined: set[str]) -> Any:
+    """Return a parsed Avro schema in which each type of `named` is defined where it is first used."""
+    if isinstance(schema, list):
+        return [_inline_types(each, named, defined) for each in schema]
+    if isinstance(schema, str):
+        is_new = schema in named and schema not in defined
+        return _inline_types(named[schema], named, defined) if is_new else schema
+    result = {key: value for key, value in schema.items() if not key.startswith("__")}
+    if schema["type"] in ("record", "error", "enum", "fixed"):
+        if schema["name"] in defined:
+            return schema["name"]
+        defined.add(schema["name"])
+        result["namespace"] = ""  # Parsed names are already qualified.
+    for key in result.keys() & {"items", "values"}:
+        result[key] = _inline_types(result[key], named, defined)
+    if "fields" in result:
+        result["fields"] = [
+            each | {"type": _inline_types(each["type"], named, defined)} for each in result["fields"]
+        ]
+    return result
 
 
 def parse_descriptor(text: str) -> FileDescriptorProto | None:
