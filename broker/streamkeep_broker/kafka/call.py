@@ -53,6 +53,8 @@ class Peer(Protocol):
     """The connection's authentication state, or None if the listener has neither TLS nor authentication."""
     access: AccessControl
     budget: StreamBudget
+    fetch_budget: StreamBudget
+    """Counts the records of a Fetch response. The connection releases them once the response is sent."""
     rpcs: Mapping[UnaryMethod[Any, Any], UnaryHandler]
 
     def state(self, make: Callable[[], T]) -> T:

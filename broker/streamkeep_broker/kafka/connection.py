@@ -22,6 +22,7 @@ from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.framing import PREFIX_BYTES, RequestPrefix, decode_prefix, decode_request
 from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, HANDSHAKE_KEYS, ApiVersionsResponse
 from streamkeep_broker.kafka.wire.primitives import MalformedError
+from streamkeep_broker.services.budget import Budget
 from streamkeep_common.access.throttling import RECHECK_S, StreamThrottle
 from streamkeep_common.limits import KIB
 from streamkeep_common.seams import ByteStream, Headers, UnaryMethod
@@ -64,6 +65,8 @@ class Shared:
     routes: Mapping[int, tuple[Route, Handlers]]
     rpcs: Mapping[UnaryMethod[Any, Any], UnaryHandler]
     metrics: KafkaMetrics
+    fetch_budget: Budget
+    """Counts unsent Fetch responses apart from requests, so that stalled consumers cannot block producers."""
 
 
 class Connection:
@@ -76,6 +79,7 @@ class Connection:
         self.rpcs = shared.rpcs
         self._progress = AutoResetEvent()
         self.budget = shared.broker.budget.open_stream(self._progress.set)
+        self.fetch_budget = shared.fetch_budget.open_stream(self._progress.set)
         self._stream = stream
         self._shared = shared
         self._clock = shared.broker.clock
@@ -149,6 +153,8 @@ class Connection:
 
     async def _serve_request(self) -> None:
         await self._stream.drain()
+        if self.fetch_budget.used_bytes:
+            self.fetch_budget.release(self.fetch_budget.used_bytes)
         prefix = decode_prefix(await self._read(PREFIX_BYTES))
         route, handlers = self._route(prefix)
         if self.login is not None and not await self.login.admit(prefix):
@@ -297,6 +303,7 @@ class Connection:
         while self._unanswered:
             self._unanswered.pop().encoded_response = b""
         self.budget.close()
+        self.fetch_budget.close()
         self._close_throttles()
         for state in self._states.values():
             if hasattr(state, "close"):

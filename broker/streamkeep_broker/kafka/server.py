@@ -11,6 +11,7 @@ from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.connection import Connection, Shared
 from streamkeep_broker.kafka.metrics import KafkaMetrics
 from streamkeep_broker.kafka.registry import FAMILIES
+from streamkeep_broker.services.budget import Budget
 from streamkeep_common.image import KAFKA_FEATURE_LEVEL
 from streamkeep_common.seams import ByteStream, Listener, Service, Workers
 from streamkeep_common.server.listeners import SecurityMetrics
@@ -44,11 +45,13 @@ class KafkaServer:
     ) -> None:
         families = [family(broker) for family in FAMILIES]
         routes = {route.api.key: (route, each) for each in families for route in each.routes()}
+        limit_bytes = broker.budget.limit_bytes
         self._shared = Shared(
             broker,
             routes=routes,
             rpcs={method: handler for each in services for method, handler in each.unary.items()},
             metrics=KafkaMetrics(metrics, (route.api for route, _ in routes.values())),
+            fetch_budget=Budget(limit_bytes=limit_bytes, stream_limit_bytes=limit_bytes),
         )
         self._security_metrics = security_metrics
         self._workers = workers

@@ -156,6 +156,7 @@ class Fetch:
         self._conversions = conversions
         self._cache = cache
         self._readers = call.connection.state(ConnectionReaders)
+        self._budget = call.connection.fetch_budget
         self._is_committed = is_read_committed(request.isolation_level)
         self._items: list[_Item] = []
         self._past_the_end: list[tuple[Partition, int, PartitionData]] = []
@@ -250,6 +251,10 @@ class Fetch:
         log = item.reader.partition.log
         return log.last_stable_offset if self._is_committed else log.high_watermark
 
+    def _room_for(self, item: _Item) -> int:
+        """Return how many more bytes the partition may add: none while unsent responses fill the budget."""
+        return min(item.room_bytes, self._room_bytes) if self._budget.has_room() else 0
+
     def _has_news(self, item: _Item) -> bool:
         if item.response.error_code:
             return False
@@ -273,7 +278,7 @@ class Fetch:
 
     async def _read_slice(self, item: _Item) -> bool:
         """Add the next chunk of the partition's log to the response. Returns whether to read more."""
-        room_bytes, end_offset = min(item.room_bytes, self._room_bytes), self._end_offset(item)
+        room_bytes, end_offset = self._room_for(item), self._end_offset(item)
         if room_bytes <= 0 and self._read_bytes:
             self._is_due = True
             return False
@@ -300,7 +305,7 @@ class Fetch:
 
         The first batch of a response is added even if it exceeds the size limits (KIP-74).
         """
-        room_bytes = min(item.room_bytes, self._room_bytes) if self._read_bytes else None
+        room_bytes = self._room_for(item) if self._read_bytes else None
         size_bytes = header.frame_bytes
         if room_bytes is not None and size_bytes > room_bytes:
             return False
@@ -320,6 +325,7 @@ class Fetch:
         item.room_bytes -= size_bytes
         self._room_bytes -= size_bytes
         self._read_bytes += size_bytes
+        self._budget.charge(size_bytes)
         return True
 
     async def _convert(self, key: BatchKey, header: FrameHeader, data: bytes, at: int) -> FetchedBatch:

@@ -13,6 +13,7 @@ from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.records import FETCH, PRODUCE, READ_COMMITTED
 from streamkeep_broker.services.budget import MIN_WINDOW
 from streamkeep_common.errors import StorageFailedError
+from streamkeep_common.limits import MIB
 from streamkeep_common.records import Codec
 from tests.support.kafka.batches import (
     TIME_MS,
@@ -475,3 +476,23 @@ async def test_a_leader_that_is_cut_off_says_nothing_that_would_move_a_consumer(
     assert (await list_offset(client, -1)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert (await fetch(client, "t", 5)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert await epoch_end(client, 1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, -1)
+
+
+@simulated(brokers=1, coordinators=1, broker_settings={"max_in_flight_bytes": str(16 * MIB)})
+async def test_fetches_get_one_batch_while_unread_responses_fill_the_memory_limit(world, client):
+    for _ in range(4):
+        await produce(client, "t", kafka_batch([bytes(MIB - 1_000)]))
+    stalled = [world.connect() for _ in range(5)]
+    for each in stalled:
+        each.writer.set_reading(False)
+        each.send(FETCH, fetch_request("t", {0: 0}, partition_max_bytes=4 * MIB))
+    await world.sleep(1)
+    assert len(values(await fetch(client, "t", partition_max_bytes=4 * MIB))) == 1
+    assert (await produce(client, "t", ONE)).error_code == ErrorCode.NONE
+
+    await stalled[0].close()
+    for each in stalled[1:]:
+        each.writer.set_reading(True)
+    await world.sleep(1)
+    for _ in range(6):
+        assert len(values(await fetch(client, "t", partition_max_bytes=4 * MIB))) == 5
