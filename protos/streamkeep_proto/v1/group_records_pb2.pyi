@@ -449,6 +449,7 @@ class ConsumerMemberRecord(_message.Message):
     JOINED_MS_FIELD_NUMBER: _builtins.int
     PRINCIPAL_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
+    HAS_LEFT_FIELD_NUMBER: _builtins.int
     instance_id: _builtins.str
     """The static member id; empty for a dynamic member."""
     client_id: _builtins.str
@@ -467,6 +468,10 @@ class ConsumerMemberRecord(_message.Message):
     """
     host: _builtins.str
     """The IP address from which it joined, for the ACLs that limit what its pattern matches."""
+    has_left: _builtins.bool
+    """Whether this static KIP-848 member has left temporarily, so that a successor may take its instance id. Requires
+    feature level 9.
+    """
     @_builtins.property
     def subscription(self) -> _groups_pb2.Subscription:
         """The member's subscription."""
@@ -483,10 +488,11 @@ class ConsumerMemberRecord(_message.Message):
         joined_ms: _builtins.int = ...,
         principal: _builtins.str = ...,
         host: _builtins.str = ...,
+        has_left: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["subscription", b"subscription"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "host", b"host", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "principal", b"principal", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "has_left", b"has_left", "host", b"host", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "principal", b"principal", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -11,7 +11,7 @@ from streamkeep_broker.groups.consumer_groups import ConsumerGroups
 from streamkeep_broker.groups.group import Group, GroupKind, Member, Partition
 from streamkeep_broker.groups.heartbeats.reconciliation import Reconciliation
 from streamkeep_broker.groups.presence import Presence
-from streamkeep_broker.groups.records import as_columns
+from streamkeep_broker.groups.records import as_columns, member_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import (
     FencedInstanceError,
@@ -21,6 +21,8 @@ from streamkeep_common.errors import (
     UnavailableError,
     UnknownMemberError,
 )
+from streamkeep_common.image import KAFKA_TRANSACTIONS_FEATURE_LEVEL
+from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
 from streamkeep_proto.v1.groups_pb2 import (
     CLOSED_BY_PROGRAM,
     MISSED_REBALANCE,
@@ -163,7 +165,7 @@ class HeartbeatMembers:
         After this broker has taken over the group, a member that has not reconnected yet counts as connected.
         """
         holder = group.instances.get(request.instance_id, request.member_id)
-        if holder == request.member_id:
+        if holder == request.member_id or group.members[holder].about.has_left:
             return
         presence = self._presence(group, holder)
         if presence.stream is not None:
@@ -180,7 +182,7 @@ class HeartbeatMembers:
         presence, now_s = self._presence(group, member.member_id), self._now_s()
         if any(group.holders.get(each, member.member_id) != member.member_id for each in request.owned or ()):
             raise FencedMemberEpochError(f"this member's partitions belong to another member of {group.name}")
-        if presence.stream is None and presence.broken_at_s is None:
+        if presence.stream is None and presence.broken_at_s is None and not member.about.has_left:
             presence.connect(_Session(request.peer), now_s)
         session = presence.stream
         if not isinstance(session, _Session) or request.epoch < session.reconciliation.client_epoch:
@@ -201,7 +203,7 @@ class HeartbeatMembers:
         if not state.is_acknowledged:
             subscribed = {topic.topic_id for topic in self._topics.subscribed(member.about).values()}
             state.check_acknowledged(subscribed, self._topics.image.topics, self._now_s())
-        self._consumers.release(group, member, state.released(member))
+        self._consumers.release(group, member, state.released(member, self._now_s()))
         has_changed = state.advance(member)
         self._check_progress(group, member, state, request)
         has_assignment = state.is_acknowledged and request.epoch == state.epoch and request.owned is None
@@ -234,6 +236,10 @@ class HeartbeatMembers:
         request = LeaveGroup(reason=CLOSED_BY_PROGRAM, keeps_place=keeps_place)
         if keeps_place:
             self._consumers.release(group, member, member.releasing)
+            if self._topics.image.feature_level >= KAFKA_TRANSACTIONS_FEATURE_LEVEL:
+                about = ConsumerMemberRecord(has_left=True)
+                about.MergeFrom(member.about)
+                self._store.write([member_change(group.name, member.member_id, about)])
         self._consumers.leave(group.name, member.member_id, request)
 
     def _presence(self, group: Group, member_id: str) -> Presence:

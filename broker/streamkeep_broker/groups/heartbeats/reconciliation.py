@@ -10,14 +10,24 @@ partitions.
 from __future__ import annotations
 
 from collections.abc import Container
+from typing import NamedTuple
 
 from streamkeep_broker.groups.group import Member, Partition
 
 REPORT_REQUEST_INTERVAL_S = 3.0
 UNSUBSCRIBED_WAIT_S = 10.0
-"""How long to wait for a client to acknowledge assigned partitions of a topic that it has unsubscribed from.
-The client may never acknowledge them, so they are ignored after this time.
-"""
+"""How long the next assignment waits for a client to take partitions of a topic that it unsubscribed from."""
+
+
+class _Unconfirmed(NamedTuple):
+    """Partitions that were sent to a client, which has either ignored them or is still taking them.
+
+    `report` is what the client last said it owns. It repeats that report until it has applied an assignment.
+    """
+
+    partitions: frozenset[Partition]
+    report: frozenset[Partition]
+    since_s: float
 
 
 class Reconciliation:
@@ -39,6 +49,7 @@ class Reconciliation:
         self._report_due_s: float | None = None
         """When to ask the client to list its partitions, or None if it will list them without being asked."""
         self._blocking_since_s: float | None = None
+        self._unconfirmed: _Unconfirmed | None = None
 
     @property
     def is_acknowledged(self) -> bool:
@@ -69,6 +80,12 @@ class Reconciliation:
         ignored, because the client had not seen the latest assignment.
         """
         self.client_epoch = max(self.client_epoch, epoch)
+        if owned is not None and self._unconfirmed is not None and owned != self._unconfirmed.report:
+            if not owned.isdisjoint(self._unconfirmed.partitions):  # The client has taken them after all.
+                self.forget_report(now_s)
+                self._unconfirmed = None
+            elif epoch == self.epoch:
+                self._unconfirmed = None
         if owned is not None and epoch == self.epoch and not self._is_acknowledged:
             self._reported = owned
             if self._report_due_s is not None:
@@ -81,7 +98,7 @@ class Reconciliation:
 
         `subscribed` and `existing` contain topic ids. Partitions of deleted topics are ignored, because the
         client cannot look up their topic names. The same can happen after the client unsubscribes from a
-        topic, so that topic's partitions are ignored after `UNSUBSCRIBED_WAIT_S`.
+        topic, so that topic's partitions stop delaying the next assignment after `UNSUBSCRIBED_WAIT_S`.
         """
         if self._reported is None:
             return
@@ -90,20 +107,30 @@ class Reconciliation:
         to_take, to_release = self.partitions - self._reported, self._reported - self.partitions
         if any(each[0] in awaited for each in to_take) or any(each[0] in existing for each in to_release):
             return
+        if skipped := frozenset(each for each in to_take if each[0] in existing):
+            earlier = self._unconfirmed.partitions if self._unconfirmed else frozenset()
+            report = self._unconfirmed.report if self._unconfirmed else self._reported
+            self._unconfirmed = _Unconfirmed(skipped | earlier, report, now_s)
         # Revoking partitions that the client never took may cause no report, so one may have to be requested.
         self._reported, self._is_acknowledged = self.partitions, True
         self._report_due_s = now_s + REPORT_REQUEST_INTERVAL_S if to_take else None
         self._blocking_since_s = None
 
-    def released(self, member: Member) -> list[Partition]:
+    def released(self, member: Member, now_s: float) -> list[Partition]:
         """Return the revoked partitions that the client has given up, and that other members may now be
         given.
 
-        The list is empty until the client has acknowledged the latest assignment that it was sent.
+        The list is empty until the client has acknowledged the latest assignment that it was sent. Partitions
+        that the client may still be taking are kept until its report changes or its rebalance timeout passes.
         """
         if not self._is_acknowledged:
             return []
-        return [each for each in member.releasing if each not in self.partitions]
+        kept, unconfirmed = self.partitions, self._unconfirmed
+        if unconfirmed and (now_s - unconfirmed.since_s) * 1_000 <= member.about.max_processing_ms:
+            kept |= unconfirmed.partitions
+        else:
+            self._unconfirmed = None
+        return [each for each in member.releasing if each not in kept]
 
     def advance(self, member: Member) -> bool:
         """Make the member's current assignment the next to send, if the client has applied the previous one.

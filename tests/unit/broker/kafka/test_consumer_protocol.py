@@ -7,8 +7,9 @@ from streamkeep_broker.kafka.wire import consumer_groups as wire
 from streamkeep_broker.kafka.wire import group_offsets as offsets
 from streamkeep_broker.kafka.wire import groups
 from streamkeep_broker.kafka.wire.errors import ErrorCode
-from tests.support.kafka.group_member import RawConsumer, RawMember, commit
+from tests.support.kafka.group_member import RawConsumer, RawMember, commit, committed
 from tests.support.kafka.simulated import run_kafka_world
+from tests.support.kafka.transactions import Session, first_error
 
 GROUP = "billing"
 
@@ -136,14 +137,43 @@ async def test_a_pattern_follows_the_topics_as_they_are_created_and_deleted(worl
     assert (described.subscribed_topic_names, described.subscribed_topic_regex) == (["orders"], "")
 
 
-@simulated
-async def test_a_client_that_unsubscribes_before_taking_its_partitions_does_not_block_them(_world, client):
+async def unsubscribe_before_reporting(client, topics):
+    """Return a member that changed to `topics` 11 s ago without reporting `orders`, and its successor."""
     first, second = RawConsumer(client, GROUP, "a"), RawConsumer(client, GROUP, "b")
-    assert (await first.join(), await second.join(), await first.send(subscribed_topic_names=[])) == (0, 0, 0)
+    assert (await first.join(rebalance_timeout_ms=30_000), await second.join()) == (0, 0)
+    assert await first.send(subscribed_topic_names=topics) == 0
     assert (await second.send(), first.partitions, second.partitions) == (0, [0, 1], [])
     await asyncio.sleep(11)
-    assert (await first.send(), await first.acknowledge(), await second.send()) == (0, 0, 0)
+    assert await first.send() == 0
+    return first, second
+
+
+@simulated
+async def test_partitions_that_a_client_never_took_move_once_it_reports_its_next_assignment(world, client):
+    await world.admin.create_topic("refunds", partitions=1)
+    first, second = await unsubscribe_before_reporting(client, ["refunds"])
+    assert (await first.acknowledge(), await second.send()) == (0, 0)
+    assert (first.partitions, second.partitions) == ([0], [0, 1])
+
+
+@simulated
+async def test_partitions_that_a_client_never_took_move_after_its_rebalance_timeout(_world, client):
+    first, second = await unsubscribe_before_reporting(client, [])
+    assert await first.acknowledge() == 0
+    await asyncio.sleep(31)
+    assert (await first.send(), await second.send()) == (0, 0)
     assert (first.partitions, second.partitions) == ([], [0, 1])
+
+
+@simulated
+async def test_a_client_that_is_slow_to_take_unsubscribed_partitions_remains_their_only_owner(_world, client):
+    first, second = await unsubscribe_before_reporting(client, [])
+    (topic,) = (await describe(client)).members[1].target_assignment.topic_partitions
+    taken = [wire.TopicIdPartitions(topic_id=topic.topic_id, partitions=[0, 1])]
+    for report in ([], taken):  # during the client's callback, and after it
+        assert (await first.send(topic_partitions=report), await second.send()) == (0, 0)
+        assert second.partitions == []
+    assert (await first.acknowledge(), await second.send(), second.partitions) == (0, 0, [0, 1])
 
 
 @simulated
@@ -215,3 +245,48 @@ async def test_a_new_host_does_not_revoke_a_partition_that_the_client_may_still_
 
     assert (await first.acknowledge(), await first.acknowledge(), await second.send()) == (0, 0, 0)
     assert sorted(first.partitions + second.partitions) == [0, 1]
+
+
+@simulated
+async def test_a_new_host_lets_a_successor_replace_a_static_member_that_has_left(world, client):
+    member = await RawConsumer(client, GROUP, "a", instance_id="worker").start()
+    epoch = member.epoch
+    assert await member.send(member_epoch=-2) == 0
+    world.brokers[1].cut_power()
+    await world.start_broker(1)
+    await asyncio.sleep(10)
+    member.client = await connect(world)
+    successor = RawConsumer(member.client, GROUP, "b", instance_id="worker")
+    assert await member.send(member_epoch=epoch) == ErrorCode.FENCED_MEMBER_EPOCH
+    assert (await successor.join(), successor.epoch, successor.partitions) == (0, epoch, [0, 1])
+    assert await member.join() == ErrorCode.UNRELEASED_INSTANCE_ID
+
+
+@simulated
+async def test_a_member_commits_only_its_own_partitions_in_a_transaction(_world, client):
+    first = await RawConsumer(client, GROUP, "a").start()
+    second, old_epoch = await RawConsumer(client, GROUP, "b").start(), first.epoch
+    assert (await first.send(), await first.acknowledge(), await second.send()) == (0, 0, 0)
+    (kept,), (moved,) = first.partitions, second.partitions
+    find = groups.FindCoordinatorRequest(key_type=1, coordinator_keys=["copier"])
+    await client.call(groups.FIND_COORDINATOR, find)
+    await asyncio.sleep(1)
+    for protocol in (1, 2):
+        session = Session("copier", protocol)
+        session = session.after(await client.call(*session.init()))
+        if protocol == 1:
+            assert first_error(await client.call(*session.add_offsets(GROUP))) == 0
+        for number, member_id, epoch, expected in (
+            (moved, "a", old_epoch, ErrorCode.ILLEGAL_GENERATION),
+            (moved, "a", first.epoch, ErrorCode.ILLEGAL_GENERATION),
+            (kept, "a", 99, ErrorCode.ILLEGAL_GENERATION),
+            (kept, "gone", first.epoch, ErrorCode.UNKNOWN_MEMBER_ID),
+            (kept, "a", old_epoch, ErrorCode.NONE),
+            (kept, "a", first.epoch, ErrorCode.NONE),
+        ):
+            sender = {"member_id": member_id, "generation_id": epoch}
+            request = session.commit_offset(GROUP, ("orders", number), protocol, **sender)
+            assert first_error(await client.call(*request)) == expected, (number, sender)
+        assert first_error(await client.call(*session.end(commit=True))) == 0
+        await asyncio.sleep(1)
+        assert await committed(client, GROUP, [("orders", kept), ("orders", moved)]) == [protocol, -1]
