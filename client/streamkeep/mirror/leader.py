@@ -1,8 +1,9 @@
 """The work of the one process that leads a mirror link.
 
-The leader takes restore points and stores those that are complete. It also makes the destination's topics,
-group offsets and ACLs follow the source, and reports the link's status. A failure in one of these jobs is put
-into the status, and the job is tried again in its next round.
+The leader takes restore points (consistent snapshots of the source's end offsets and group offsets), and
+stores each once the mirrors have reached it. It also makes the destination's topics, group offsets and ACLs
+follow the source, and reports the link's status. A failure in one of these jobs is put into the status, and
+the job is tried again in its next round.
 """
 
 from __future__ import annotations
@@ -37,10 +38,14 @@ from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls, StoredStatus
 from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
 
 ROUND_S = 1.0
-"""How often a point is taken, and how often topics, groups, ACLs and the status are brought up to date."""
+"""How often a restore point is taken, and how often topics, groups, ACLs and the status are brought up to
+date.
+"""
 
 FIRST_CHECK_S = 0.05
-"""How soon a new point that is not complete is checked again. The delay doubles up to half a round."""
+"""The first delay before checking again whether the mirrors have reached a new restore point. The delay
+doubles, up to half of ROUND_S.
+"""
 
 CALL_TIMEOUT_S = 2.0
 ACLS_AT_A_TIME = 1_000
@@ -51,7 +56,9 @@ _logger = get_logger(__name__)
 
 
 class Leader:
-    """Leads a link for as long as `writer`, which has fenced the previous leader, is able to write."""
+    """Does the work of a link's leading process. `writer` is the transactional producer of the link's state
+    topic. It has fenced the previous leader, and this one leads until it is fenced in turn.
+    """
 
     def __init__(
         self, config: LinkConfig, source: Source, destination: Destination, writer: Producer[bytes, bytes]
@@ -74,14 +81,18 @@ class Leader:
         self._has_stored = AutoResetEvent()
 
     async def run(self) -> None:
-        """Lead until cancelled. Raises if the state cannot be written, or the source is another cluster."""
+        """Lead the link until cancelled. Raises if the link's state cannot be written, or if the source is
+        not the cluster that the link copied before.
+        """
         await self._destination.refresh()
         jobs = [self._follow_source(), self._store_points(), self._follow_groups(), self._watch_old_source()]
         await run_together(*jobs, *([self._follow_acls()] if self._config.acls else ()))
 
     @asynccontextmanager
     async def _job(self, what: str) -> AsyncIterator[None]:
-        """Put an error in the block into the status as "cannot `what`", until the block next succeeds."""
+        """Run one of the leader's periodic jobs in a `with` block. A StreamkeepError is caught and shown in
+        the link's status as "cannot `what`", until the same job next succeeds.
+        """
         try:
             yield
         except ClusterMismatchError:
@@ -150,7 +161,9 @@ class Leader:
         self._plans = plans
 
     async def _update(self, plan: TopicPlan, cluster_id: str) -> bool:
-        """Create a mirror, or give it the partitions and settings of its source. Returns whether it did."""
+        """Create a mirror, or give it the partitions and settings of its source. Returns whether anything
+        changed.
+        """
         source, mirror = plan.source, plan.mirror
         if source is not None and plan.state is State.CREATING:
             await create_mirror(self._client, planning.new_mirror(self._config.name, cluster_id, source))
@@ -192,7 +205,9 @@ class Leader:
                 self._has_stored.set()
 
     async def _read_progress(self, mirrors: Mapping[str, TopicInfo]) -> dict[TopicPartition, Progress]:
-        """Return each partition's end and checkpoint, unless its end is unknown or may predate a cut."""
+        """Return each mirror partition's high watermark and checkpoint. A partition is omitted if its high
+        watermark is unknown, or if it may have been truncated since the high watermark was read.
+        """
         if not mirrors:
             return {}
         client, link, state = self._client, self._config.name, self._destination.state
@@ -224,7 +239,9 @@ class Leader:
         return status
 
     async def _watch_old_source(self) -> None:
-        """Notice producers that still write to the source of a topic that has been promoted."""
+        """Detect producers that still write to the source of a topic that has been promoted, and log a
+        warning about them.
+        """
         while True:
             await self._clock.sleep(2 * ROUND_S)
             topics = [plan.source for plan in (self._plans or {}).values() if _may_grow(plan) and plan.source]

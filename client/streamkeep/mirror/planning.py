@@ -32,7 +32,9 @@ class State(StrEnum):
 
 
 class TopicPlan(NamedTuple):
-    """The state of one topic name, with the topics of that name in the source and the destination."""
+    """What a link does with one topic name: its state, and the topics of that name in the source and the
+    destination.
+    """
 
     state: State
     detail: str

@@ -73,7 +73,9 @@ class Source(Protocol):
         ...
 
     async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
-        """Take a restore point of these topics and of the link's groups."""
+        """Take a restore point: a consistent snapshot of these topics' end offsets and of the committed
+        offsets of the groups that the link copies.
+        """
         ...
 
     async def active_groups(self, groups: Collection[str]) -> list[str]:
@@ -100,7 +102,9 @@ class Source(Protocol):
         ...
 
     async def compacted_end(self, partition: SourcePartition) -> tuple[int, int]:
-        """Return the partition's leader epoch, and the offset below which that leader is compacted."""
+        """Return the partition's current leader epoch, and the offset up to which that leader has compacted
+        its log.
+        """
         ...
 
     async def aclose(self) -> None:

@@ -26,8 +26,8 @@ MAX_BATCHES = 10_000
 """A broker closes the stream if a request has more batches than this."""
 
 BUSY_S = 0.1
-"""A broker is busy if a response takes this much longer than its quickest. Batches linger for half of any
-further delay.
+"""A broker counts as busy once a response takes this much longer than its fastest response did. The linger
+time then grows to half of the delay beyond that.
 """
 MAX_BUSY_LINGER_S = 5.0
 SPARE_TIME_SHARE = 0.25
@@ -72,7 +72,7 @@ class Dispatch:
         self._eager_requests = eager_requests
         self._ready: dict[PartitionQueue, None] = {}
         self._lingering: dict[PartitionQueue, Batch] = {}
-        """Ordered by the time at which the batches were opened."""
+        """The open batch of each queue that is waiting for its linger time to end, oldest first."""
         self._unanswered: dict[int, dict[tuple[bytes, int], Sent]] = {}
         self._last_request_id = 0
 
@@ -144,7 +144,8 @@ class Dispatch:
     def measure(self, sent: Sent, now_s: float) -> None:
         """Adapt the linger time to the broker's delay, given that the response to `sent` arrived at `now_s`.
 
-        A batch that later batches have overtaken is ignored, because only its own partition was slow.
+        The response is ignored if a batch that was sent later has already been answered, because then only
+        this batch's partition was slow.
         """
         if sent.sent_s > self._measured_sent_s:
             self._measured_sent_s, self._measured_at_s = sent.sent_s, now_s

@@ -100,7 +100,7 @@ async def _has_same_values(
     original = await _last_values(source.client, partition, start)
 
     def settled(values: Mapping[bytes | None, tuple[int, bytes]]) -> dict[bytes | None, tuple[int, bytes]]:
-        """Drop the deleted keys, and those that have changed since the restore point."""
+        """Return `values` without the deleted keys and those that have changed since the restore point."""
         return {
             key: last
             for key, last in values.items()

@@ -41,8 +41,9 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 _PARTITIONS: Final = 2
 _CLEAN_UP_S: Final = 3.0
 _START_S: Final = 60.0
-"""How long the scratch link may take to store a point. It may have to outwait that of an interrupted
-drill."""
+"""How long a drill's temporary link may take to store its first restore point. It may first have to wait for
+the link process of an interrupted drill to time out.
+"""
 
 
 @dataclass(slots=True)
@@ -50,7 +51,7 @@ class DrillReport:
     """What a drill has found. A duration is None if the drill did not get to that step."""
 
     findings: list[str] = field(default_factory=list)
-    """Everything that would go wrong in a real failover. The drill has passed if there is nothing."""
+    """Everything that would go wrong in a real failover. The drill has passed if the list is empty."""
     compared_partitions: int = 0
     lag_ms: int | None = None
     """How long the link took to store a restore point with the source's latest records. A failover loses
@@ -94,7 +95,9 @@ async def drill(
 async def _matching_topics(
     config: LinkConfig, source: Client, destination: Client, wanted: Collection[str], report: DrillReport
 ) -> list[tuple[TopicInfo, TopicInfo]]:
-    """Report the topics that are not mirrored properly, and return each other topic with its mirror."""
+    """Add the topics that are not mirrored properly to `report`, and return the other topics as (source
+    topic, mirror) pairs.
+    """
     originals = await describe_topics(source, lambda each: config.selects_topic(each.name))
     mirrors = await topics_of_link(destination, config.name)
     names = originals.keys() | mirrors.keys()
@@ -186,7 +189,9 @@ class _Rehearsal:
         await self._clean_up()
 
     async def _fail_over(self) -> list[int]:
-        """Stop the link while transactions are being committed, fail over, and return the surviving ones."""
+        """Stop the link while transactions are being committed, and fail over. Returns the numbers of the
+        transactions that survived.
+        """
         self._progress(f"mirroring the scratch topic {self._name}")
         await self._commit(self._source, range(3))
         async with self._running_link(self._config, self._source, self._destination):
@@ -256,7 +261,9 @@ class _Rehearsal:
                     transaction.commit_offsets(consumer, {(self._name, 0): number + 1})
 
     async def _expect(self, when: str, client: Client, topic: str, numbers: list[int]) -> None:
-        """Raise MirrorOperationError unless every partition has exactly these transactions."""
+        """Raise MirrorOperationError unless every partition of the scratch topic holds exactly the
+        transactions with these `numbers`.
+        """
         found: list[list[int]] = [[] for _ in range(_PARTITIONS)]
         async with Consumer(client) as consumer:
             partitions = await consumer.partitions_for(topic)

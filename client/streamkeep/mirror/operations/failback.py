@@ -1,6 +1,8 @@
 """Turns the old source of promoted topics into their mirror, after saving the records that only it has.
 
-writable --> frozen --end transactions, save tails, seed epochs--> mirror with cuts
+The source's topics are frozen (closed to producers), and their open transactions are ended. The records that
+the promoted topics lack are saved, and the leader epochs from which the reversed link starts are stored. The
+topics then become mirrors, truncated to the records that both clusters share.
 """
 
 from __future__ import annotations
@@ -49,8 +51,8 @@ async def failback(
     """After a failover, make the recovered source's topics (default: all) mirrors of the destination's.
 
     The committed records that the destination does not have are saved in the source's `<topic>.diverged`, and
-    then cut. Afterwards the link can run in reverse. Raises MirrorOperationError, and changes nothing, if the
-    destination's topics were not promoted from this source.
+    then removed from their topics. Afterwards the link can run in reverse. Raises MirrorOperationError, and
+    changes nothing, if the destination's topics were not promoted from this source.
     """
 
     async def attempt() -> Report:
@@ -68,7 +70,9 @@ async def failback(
 
 
 class _Plan(NamedTuple):
-    """What a demotion does to one partition. `epoch` is that of its last kept record in the new source."""
+    """What turning one partition of the old source into a mirror involves. `cut` is its truncation, if any.
+    `epoch` is the leader epoch that its last kept record has in the new source.
+    """
 
     change: PartitionChange
     cut: MirrorCut | None
@@ -76,7 +80,8 @@ class _Plan(NamedTuple):
 
 
 class Demotion:
-    """Makes topics of a link's source mirrors of their promoted copies, and records that in `report`.
+    """Turns topics in a link's source cluster into mirrors of their promoted copies, and records the changes
+    in `report`.
 
     `pairs` has the description of each topic in the source cluster and in the destination cluster.
     """
@@ -105,7 +110,9 @@ class Demotion:
         self._progress = progress
 
     async def run(self, *, dry_run: bool = False) -> None:
-        """Freeze, cut and demote the topics. A dry run only fills in the report."""
+        """Close the topics to producers, truncate the records that their promoted copies lack, and make them
+        mirrors. A dry run only fills in the report.
+        """
         self._report.topics = [each.name for each in self._old]
         if dry_run:
             await self._plan(saves=False)
@@ -134,7 +141,9 @@ class Demotion:
         await apply(self._source, self._old, changes)
 
     async def _plan(self, *, saves: bool) -> dict[TopicPartition, _Plan]:
-        """Decide where each partition is cut and, if `saves` is true, save its tail."""
+        """Decide where each partition is truncated. If `saves` is true, also save the committed records that
+        this removes in `<topic>.diverged`.
+        """
         partitions = plans.partitions_in(self._old)
         starts = await offsets_of(self._source, partitions, "earliest")
         ends = await offsets_of(self._source, partitions, "latest")
@@ -183,7 +192,8 @@ async def _common_end(
 ) -> int:
     """Return the offset below which the old source's log agrees with that of its promoted mirror.
 
-    That is the branch, unless the source has since lost records in an unclean election.
+    That is normally `branch`, the offset at which the failover left the source's log. It is lower if the
+    source has since lost records in an unclean election.
     """
     offset, epoch = branch.offset, branch.source_epoch
     while epoch != UNKNOWN_EPOCH:

@@ -1,9 +1,12 @@
 """Makes mirror topics writable at their restore point, using only the destination cluster.
 
-    mirror --> promoting --save tails, commit offsets--> promoting with cuts --abort, skip--> writable
+A topic first enters the state `promoting`, which fences the link. The records to be truncated are saved, and
+the groups' offsets are committed. The partitions are then truncated ("cut"), their open transactions are
+aborted, some offsets are skipped, and the topic becomes writable.
 
-Nothing is destroyed before the cuts, which are recorded for all topics in one metadata entry, together with
-the branches. A repeated run therefore starts over unless it finds branches, and then needs no restore point.
+Nothing is destroyed before the cuts. They are recorded for all topics in one metadata entry, together with
+each partition's *branch*: the offset at which it leaves the source's log. A repeated run starts over if it
+finds no branches. If it finds them, it continues without needing a restore point.
 """
 
 from __future__ import annotations
@@ -66,9 +69,9 @@ async def failover(
 ) -> Report:
     """Make a link's mirror topics (default: all) writable after the loss of its source cluster.
 
-    Each partition goes back to the latest stored restore point as far as whole transactions require, and the
-    committed records that this removes are saved in `<topic>.diverged`. `keep_all` removes nothing, and so
-    may leave transactions incomplete. New records begin `skip` offsets after the kept ones.
+    Each partition is truncated just enough to keep only the transactions that the latest stored restore point
+    includes. The committed records that this removes are saved in `<topic>.diverged`. `keep_all` removes
+    nothing, and so may leave transactions incomplete. New records begin `skip` offsets after the kept ones.
 
     Raises MirrorOperationError if the link is unknown, or if it has no restore point and `keep_all` is false.
     """
@@ -93,7 +96,9 @@ async def failover(
 
 
 class _Plan(NamedTuple):
-    """What a promotion does to one partition, and where that leaves the source's log."""
+    """What making one mirror partition writable involves. `branch` is the offset, with the source's leader
+    epoch, at which the partition's log stops following the source's.
+    """
 
     change: PartitionChange
     branch: MirrorBranch
@@ -120,7 +125,7 @@ class Promotion:
             await self._commit_offsets(uncut, state, dry_run=True)
 
     async def run(self, mirrors: Sequence[TopicInfo], skip: int) -> None:
-        """Cut the mirrors, abort their open transactions, skip offsets and make them writable."""
+        """Truncate the mirrors, abort their open transactions, skip `skip` offsets and make them writable."""
         cut = [each for each in mirrors if plans.is_cut(each)]
         if uncut := self._uncut(mirrors):
             await self._checked_state(uncut)
@@ -145,9 +150,10 @@ class Promotion:
     async def prepare(
         self, promoting: Sequence[TopicInfo], state: LinkState, next_state: TopicState.ValueType
     ) -> list[MirrorChange]:
-        """Save the mirrors' tails, commit the groups' offsets, and return the changes that record the cuts.
+        """Save the records that will be truncated from the mirrors, and commit the groups' offsets. Returns
+        the metadata changes that truncate the mirrors and put them into `next_state`.
 
-        `next_state` may be writable only if the mirrors need no cut and have no open transaction.
+        `next_state` may be writable only if the mirrors need no truncation and have no open transaction.
         """
         planned = await self._plan(promoting, state, await self._log_ends(promoting), saves=True)
         await self._commit_offsets(promoting, state, dry_run=False)
@@ -205,7 +211,9 @@ class Promotion:
         *,
         saves: bool,
     ) -> dict[TopicPartition, _Plan]:
-        """Decide where each partition is cut and, if `saves` is true, save its tail."""
+        """Decide where each partition is truncated. If `saves` is true, also save the committed records that
+        this removes in `<topic>.diverged`.
+        """
         partitions = plans.partitions_in(mirrors)
         checkpoints = await read_checkpoints(self._client, self._link, state, mirrors)
         points = {
@@ -304,9 +312,10 @@ async def _read_state(client: Client, link: str, *, is_final: bool) -> LinkState
 
 
 async def _first_lost(logs: LogReader, partition: TopicPartition, point_offset: int, end_offset: int) -> int:
-    """Return the offset of the first commit marker or compacted batch after a restore point, or the log end.
+    """Return the offset at which a failover truncates a partition: that of the first commit marker or
+    compacted batch after the restore point, or else the log end.
 
-    Either could make visible a transaction that other partitions have not received.
+    Keeping such a marker or batch could expose a transaction that other partitions have not received.
     """
     async with aclosing(logs.frames(partition, point_offset, end_offset)) as frames:
         async for header, _ in frames:

@@ -27,7 +27,9 @@ _NOT_COPYING: Final = (State.STOPPED, State.SOURCE_GONE, State.UNSELECTED)
 _WITHOUT_MIRROR: Final = (State.CREATING, State.MISSING, State.CONFLICT)
 
 Positions = dict[tuple[str, int], int]
-"""A topic's offsets, by group name and partition number. The group "" stands for the log ends."""
+"""A topic's committed offsets, keyed by group name and partition number. The entries with the group name ""
+hold the partitions' end offsets.
+"""
 
 
 class MirrorOperationError(StreamkeepError):
@@ -41,7 +43,7 @@ class PartitionChange:
     """What an operation does to one partition.
 
     The log ended at `end_offset` and keeps the offsets below `kept_offset`. `saved_records` committed records
-    are copied to `<topic>.diverged` before the rest is cut.
+    are copied to `<topic>.diverged` before the log is truncated.
     """
 
     topic_partition: TopicPartition
@@ -66,7 +68,8 @@ class Report:
     active_groups: list[str] = field(default_factory=list)
     """The groups whose offsets are left alone, because they have members in the destination cluster."""
     pause_ms: int | None = None
-    """For a switchover, the time from freezing the source until the destination accepted writes."""
+    """For a switchover, the time from closing the source to producers until the destination accepted writes.
+    """
     warnings: list[str] = field(default_factory=list)
 
     @property
@@ -107,14 +110,16 @@ def select_topics(link: str, of_link: Mapping[str, TopicInfo], wanted: Collectio
 
 
 def is_cut(mirror: TopicInfo) -> bool:
-    """Return whether a failover has cut the topic, so that the only way forward is to make it writable."""
+    """Return whether an unfinished failover has already recorded where the topic is truncated. Such a topic
+    cannot become a mirror again until it has been made writable.
+    """
     return mirror.mirror.state == TOPIC_PROMOTING and bool(mirror.mirror.branches)
 
 
 def point_to_keep(stored: StoredPoint | None, mirror: TopicInfo, partition: int) -> PartitionPoint | None:
-    """Return a partition's part of the stored restore point, or None if the partition has no valid point.
+    """Return the partition's offsets in the stored restore point, or None if it has no valid restore point.
 
-    A partition that was added after the point was empty at that time.
+    A partition that was added after the restore point was taken counts as empty at that time.
     """
     if stored is not None and partition >= len(stored.point.topics[0].partitions):
         return PartitionPoint()
@@ -135,9 +140,11 @@ def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
 def plan_failback(
     sources: Mapping[str, TopicInfo], promoted: Collection[TopicInfo], *, is_whole_link: bool
 ) -> tuple[list[tuple[TopicInfo, TopicInfo]], Report]:
-    """Return each source topic that a failback must demote with its promoted copy, and the failback's report.
+    """Return the (source topic, promoted copy) pairs in which a failback must make the source a mirror, and
+    the failback's report.
 
-    `sources` has the source cluster's topics by name. Raises MirrorOperationError if one cannot be demoted.
+    `sources` has the source cluster's topics by name. Raises MirrorOperationError if one of them cannot
+    become a mirror.
     """
     report, pairs = Report(), []
     for topic in promoted:
@@ -209,9 +216,11 @@ def uncopied_warnings(state: LinkState, mirrors: Iterable[TopicInfo], *, is_whol
 
 
 def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:
-    """Return whether a stored point holds everything that a frozen source topic will ever contain.
+    """Return whether a stored restore point includes every record of `frozen`, a source topic that no longer
+    accepts writes.
 
-    That is so if the leaders reported the point's ends after the freeze, and no transaction was open.
+    That is the case if the point's end offsets were read after the topic was frozen, and no transaction was
+    open.
     """
     points = () if stored is None else stored.point.topics[0].partitions
     return len(points) == len(frozen.partitions) and all(
@@ -237,7 +246,9 @@ def is_from_kafka(mirror: TopicInfo) -> bool:
 
 
 def cut_label(operation: str, topic: TopicInfo) -> str:
-    """Return a name for an operation's cut of a topic, which stays the same if the operation is repeated."""
+    """Return a label that identifies an operation's truncation of a topic. The label stays the same if the
+    operation is repeated.
+    """
     return f"{operation}-{topic.topic_id.hex()[-8:]}-{topic.mirror.version}"
 
 
@@ -295,7 +306,9 @@ def plan_cancellation(
 
 
 def check_not_promoted(mirrors: Iterable[TopicInfo]) -> None:
-    """Raise MirrorOperationError if it is too late to hand one of these topics back to its link."""
+    """Raise MirrorOperationError if one of these topics is already promoted or truncated by a failover, so
+    that its link cannot resume copying it.
+    """
     if late := [each.name for each in mirrors if each.mirror.state not in MIRROR_STATES or is_cut(each)]:
         raise _too_late(late)
 
@@ -309,7 +322,7 @@ def _too_late(topics: Iterable[str]) -> MirrorOperationError:
 
 
 def check_not_cut(mirrors: Iterable[TopicInfo]) -> None:
-    """Raise MirrorOperationError if a failover of one of the mirrors was interrupted after its cut."""
+    """Raise MirrorOperationError if a failover was interrupted after it had truncated one of the mirrors."""
     if cut := [each.name for each in mirrors if is_cut(each)]:
         raise MirrorOperationError(
             f"a failover of {listed(cut)} was interrupted", advice="Run `streamctl mirror failover` again."
@@ -317,7 +330,9 @@ def check_not_cut(mirrors: Iterable[TopicInfo]) -> None:
 
 
 def check_complete(frozen: Iterable[TopicInfo], promoting: Iterable[TopicInfo], state: LinkState) -> None:
-    """Raise MirrorOperationError unless the mirrors still hold the final points of their frozen sources."""
+    """Raise MirrorOperationError unless each mirror is still being promoted, and its restore point includes
+    every record of its source topic, which no longer accepts writes.
+    """
     sources = {each.name: each for each in frozen}
     for mirror in promoting:
         stored = state.point_of(mirror)

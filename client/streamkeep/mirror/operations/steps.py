@@ -23,7 +23,9 @@ from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_WRITABLE
 
 TRANSACTION_WAIT_S: Final = 10.0
-"""How long the open transactions of a frozen topic may take to end before they are aborted."""
+"""How long open transactions may take to end after their topic has been frozen (closed to new writes). They
+are then aborted.
+"""
 POLL_S: Final = 0.05
 LINK_ADVICE: Final = "Check the link with `streamctl mirror status`, and run the command again."
 
@@ -97,8 +99,9 @@ async def apply(
 ) -> list[TopicInfo]:
     """Change the mirror state of topics atomically, and return their new descriptions.
 
-    `changes` has one change for each topic. On return the client's metadata has the new leader epochs, so
-    that a broker which has not learned of the change cannot answer the client's requests.
+    `changes` has one change for each topic. The call waits until the client's metadata has the new leader
+    epochs. A broker that has not learned of the change then rejects the client's requests instead of
+    answering from its old state.
     """
     if not topics:
         return []
@@ -121,7 +124,8 @@ async def apply(
 
 
 async def freeze(client: Client, topics: Sequence[TopicInfo], link: str, peer: Client) -> list[TopicInfo]:
-    """Freeze those of the topics that are writable, and return the descriptions of all.
+    """Freeze the writable ones among these topics, so that they reject new records, and return the
+    descriptions of all the topics.
 
     `peer` is a client of the cluster to which the writers move.
     """
@@ -135,8 +139,9 @@ async def freeze(client: Client, topics: Sequence[TopicInfo], link: str, peer: C
 
 
 async def end_transactions(client: Client, frozen: Iterable[TopicInfo], progress: Progress) -> list[str]:
-    """Wait until frozen topics have no open transaction, and return the ids of those that had to be
-    aborted."""
+    """Wait until these topics, which no longer accept writes, have no open transaction. Returns the ids of
+    the transactions that had to be aborted.
+    """
     clock, partitions = client.clock, list(partitions_in(frozen))
     began_s, is_announced = clock.monotonic(), False
     aborted: dict[str, None] = {}
@@ -208,7 +213,9 @@ class StoredPoints:
     async def wait(
         self, mirrors: Sequence[TopicInfo], is_behind: Callable[[TopicInfo], bool], timeout_s: float
     ) -> None:
-        """Read new points until no mirror is behind. Raises MirrorOperationError after `timeout_s`."""
+        """Read new restore points until `is_behind` is false for every mirror. Raises MirrorOperationError
+        after `timeout_s`.
+        """
         deadline_s = self._clock.monotonic() + timeout_s
         await self.read()
         while behind := [each.name for each in mirrors if is_behind(each)]:
@@ -224,7 +231,9 @@ class StoredPoints:
     async def wait_for_source(
         self, source: Client, topics: Iterable[TopicInfo], mirrors: Sequence[TopicInfo], timeout_s: float
     ) -> None:
-        """Wait for a new point that holds everything that the source's `topics` contain now."""
+        """Wait until the link has stored a new restore point that includes every record now in the source's
+        `topics`.
+        """
         await self.read()
         ends = await offsets_of(source, partitions_in(topics), "latest")
         before = {each.name: self.state.point_of(each) for each in mirrors}

@@ -3,8 +3,9 @@
     source:       writable --> frozen ---------------------------------------------> mirror
     destination:  mirror ------------ reaches the frozen ends --> promoting --> writable
 
-The two sides must never be writable together, even if a switchover races with its cancellation. Each of the
-two therefore changes the version of the other side's topics before it makes its own side writable.
+The two sides must never be writable together, even if a switchover races with its cancellation. Before either
+command makes one cluster's topics writable, it therefore raises the mirror version of the other cluster's
+topics, which makes the racing command fail.
 """
 
 from __future__ import annotations
@@ -38,11 +39,15 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 
 MAX_LAG_S: Final = 10.0
-"""A switchover begins only if the link copies what the source has within this time."""
+"""A switchover begins only if the link can copy the source's current records within this time."""
 CATCH_UP_S: Final = 30.0
-"""How long the link may take to copy the last records of the frozen topics."""
+"""How long the link may take to copy the last records after the source's topics have stopped accepting
+writes.
+"""
 KAFKA_QUIET_S: Final = 10.0
-"""How long a Kafka source must stay unchanged before a switchover, since it cannot be frozen."""
+"""How long a Kafka source must stay unchanged before a switchover, since Kafka's topics cannot be closed to
+writers.
+"""
 
 
 async def switchover(
@@ -54,7 +59,8 @@ async def switchover(
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
-    """Make a link's topics (default: all) writable in its destination, and mirrors in its source.
+    """Make a link's topics (default: all) writable in the destination cluster, and turn the source's topics
+    into their mirrors.
 
     The link must be running, and the groups that read the topics must have no members in the source. Raises
     MirrorOperationError if that is not so, and then leaves the source writable.
@@ -88,7 +94,9 @@ async def switchover(
 
 
 class _Move:
-    """Freezes the source's topics, and promotes their mirrors once those have everything."""
+    """The main part of a switchover: closes the source's topics to producers, and makes their mirrors
+    writable once every record has been copied.
+    """
 
     def __init__(
         self, config: LinkConfig, source: Client, destination: Client, report: Report, progress: Progress
@@ -136,7 +144,9 @@ class _Move:
     async def _check_ready(
         self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
     ) -> None:
-        """Raise MirrorOperationError unless the link is running and up to date, and the groups are empty."""
+        """Raise MirrorOperationError unless the link is running and up to date, and the groups that read the
+        topics have no members in the source cluster.
+        """
         self._progress("checking that the link is up to date")
         await stored.read()
         await self._check_groups(mirrors, stored.state)
@@ -162,7 +172,9 @@ class _Move:
 
 
 async def _resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
-    """Hand the topics that an interrupted switchover left in the state `promoting` back to the link."""
+    """Return the topics that an interrupted switchover left in the state `promoting` to the state `mirror`,
+    so that the link copies them again. Returns the descriptions of all `mirrors`.
+    """
     promoting = [each for each in mirrors if each.mirror.state == TOPIC_PROMOTING]
     resumed = await apply(destination, promoting, [change_to(TOPIC_MIRROR, each) for each in promoting])
     return resumed + [each for each in mirrors if each not in promoting]
@@ -212,8 +224,9 @@ async def switchover_from_kafka(
 ) -> Report:
     """Make the mirrors (default: all) of a Kafka cluster's topics writable. There is no way back.
 
-    Kafka cannot be frozen, so its producers and consumers must be stopped first. Raises MirrorOperationError
-    if a group has members, or if an end offset or a committed offset changes within 10 s.
+    Kafka's topics cannot be closed to writers, so its producers and consumers must be stopped first. Raises
+    MirrorOperationError if a group has members, or if an end offset or a committed offset changes within 10
+    s.
     """
     selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
     mirrors, report = plans.plan_failover(selected)
