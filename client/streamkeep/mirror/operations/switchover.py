@@ -59,8 +59,7 @@ async def switchover(
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
-    """Make a link's topics (default: all) writable in the destination cluster, and turn the source's topics
-    into their mirrors.
+    """Make a link's mirrors (default: all) writable, and turn the source's topics into mirrors of them.
 
     The link must be running, and the groups that read the topics must have no members in the source. Raises
     MirrorOperationError if that is not so, and then leaves the source writable.
@@ -224,9 +223,8 @@ async def switchover_from_kafka(
 ) -> Report:
     """Make the mirrors (default: all) of a Kafka cluster's topics writable. There is no way back.
 
-    Kafka's topics cannot be closed to writers, so its producers and consumers must be stopped first. Raises
-    MirrorOperationError if a group has members, or if an end offset or a committed offset changes within 10
-    s.
+    Kafka cannot be made read-only, so stop its producers and consumers first. Raises MirrorOperationError if
+    a group has members, or if an end offset or a committed offset changes within 10 s.
     """
     selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
     mirrors, report = plans.plan_failover(selected)
