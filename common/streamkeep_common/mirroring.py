@@ -1,4 +1,7 @@
-"""The rules for mirror topics that coordinators, brokers and mirror links share."""
+"""The rules for mirror topics, which are read-only copies of topics in another cluster.
+
+Coordinators, brokers and mirror links (the processes that copy the records) share these rules.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +17,12 @@ from streamkeep_proto.v1.metadata_pb2 import (
 )
 
 MIRROR_STATES: Final = frozenset({TOPIC_MIRROR, TOPIC_PROMOTING})
-"""The states in which a topic is written through MirrorAppend rather than by producers."""
+"""The states in which a topic gets records only through the MirrorAppend RPC, and never from producers."""
 
 LOCAL_SETTINGS: Final = frozenset(
     {"min_insync_replicas", "min_free_bytes", "catch_up_rate_bytes", "unclean_leader_election"}
 )
-"""The topic settings that depend on a cluster's own brokers and disks. A mirror link does not copy them."""
+"""The topic settings that are not copied to a mirror, as they depend on a cluster's own brokers and disks."""
 
 OWN_PRODUCER_IDS: Final = range(1 << 38, 1 << 39)
 """A cluster's producer ids continue at a point in this range once the cluster has a mirror topic.
@@ -30,12 +33,15 @@ address leads to another cluster, and two producers with one id would lose batch
 
 
 def state_name(state: TopicState.ValueType) -> str:
-    """Return a topic state as users see it: writable, frozen, mirror or promoting."""
+    """Return the display name of a topic's mirroring state: writable, frozen, mirror or promoting."""
     return TopicState.Name(state).removeprefix("TOPIC_").lower()
 
 
 def read_only_error(topic: str, mirror: MirrorRecord) -> ReadOnlyTopicError:
-    """Return the error for an attempt to change a topic that is frozen, a mirror or being promoted."""
+    """Return the error for an attempt to change a topic that cross-cluster mirroring has made read-only.
+
+    The topic is a copy of another cluster's topic, or is frozen while its producers move to another cluster.
+    """
     peer = f"cluster {mirror.peer_cluster_id}" if mirror.peer_cluster_id else "another cluster"
     if mirror.state == TOPIC_FROZEN:
         return ReadOnlyTopicError(
@@ -54,10 +60,11 @@ def read_only_error(topic: str, mirror: MirrorRecord) -> ReadOnlyTopicError:
 
 
 def check_mirror_version(topic: str, known: int, claimed: int) -> None:
-    """Raise unless a request's mirror version, `claimed`, is the one that this broker knows for the topic.
+    """Raise unless a request's mirror version, `claimed`, equals the one that this broker knows, `known`.
 
-    An older version raises StaleMirrorVersionError. A newer one raises the retriable
-    UnknownMirrorVersionError, because the broker's metadata may be behind.
+    The mirror version counts the changes to a topic's mirroring state, and fences outdated writers. An older
+    version raises StaleMirrorVersionError. A newer one raises the retriable UnknownMirrorVersionError,
+    because the broker's metadata may be behind.
     """
     if claimed != known:
         error = StaleMirrorVersionError if claimed < known else UnknownMirrorVersionError

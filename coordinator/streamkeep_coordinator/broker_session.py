@@ -233,7 +233,7 @@ class BrokerSession:
             await self._session_manager.execute_for(self._command(unfence_broker), self._broker_id)
 
     async def _relocate(self) -> None:
-        """Assign new directories to replicas whose directory is lost. Runs once per session."""
+        """Assign new log directories to this broker's replicas whose directory is lost, once per session."""
         relocate = self._command(relocate_replicas)
         while not self._relocated and relocate(self._controller.image).records:
             await self._controller.execute(relocate)

@@ -164,7 +164,7 @@ def _add_partitions(draft: Draft, item: PartitionCount) -> TopicOutcome:
 
 
 def initial_settings(asked: Mapping[str, str], defaults: TopicDefaults) -> dict[str, str]:
-    """Return the settings for a new topic: the requested ones plus the cluster's defaults."""
+    """Return a new topic's settings: the requested ones, plus the cluster's default min_insync_replicas."""
     settings = dict(asked)
     wanted = str(defaults.min_insync_replicas)
     if MIN_INSYNC_REPLICAS not in settings and wanted != TOPIC_SETTINGS[MIN_INSYNC_REPLICAS].default:

@@ -1,4 +1,8 @@
-"""Commands that change the mirror state of topics, and the check that protects read-only topics."""
+"""Commands that change the cross-cluster mirroring state of topics, and a check for read-only topics.
+
+A *mirror* is a read-only copy of a topic in another cluster, and a *link* is the process that copies it. A
+*cut* truncates a mirror's partition at an offset. A *promotion* makes a mirror writable.
+"""
 
 from __future__ import annotations
 
@@ -41,12 +45,14 @@ from streamkeep_proto.v1.metadata_pb2 import (
 )
 
 MAX_OFFSET = 2**62
-"""The highest offset that a change may name. It leaves a log room to grow."""
+"""The highest offset that a request to change a topic's mirroring state may contain. It is far below 2**63,
+so that the log can still grow from there.
+"""
 
 MAX_GENERATION = 2**32 - 1
 
 MAX_ENTRY_BYTES = 2 << 20
-"""The limit on the mirror records of one request, which must fit into one metadata log entry."""
+"""The maximum total size of the mirroring states that one request writes, as they share one log entry."""
 
 _NEXT_STATES = {
     TOPIC_WRITABLE: {TOPIC_WRITABLE, TOPIC_FROZEN},
@@ -59,10 +65,11 @@ Position = TypeVar("Position", MirrorCut, MirrorBranch, MirrorPromotion)
 
 
 def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision[AlterMirrorsResponse]:
-    """Change the mirror state of all the request's topics, or raise an error and change none.
+    """Change the mirroring state of all the request's topics, or raise an error and change none.
 
-    Every partition of these topics gets a new leader epoch. That fences earlier writers, and separates the
-    records written before a cut or a promotion from those written after it.
+    Every partition of these topics gets a new leader epoch, which fences earlier writers. If the change
+    truncates a mirror or makes it writable, the epoch also separates the records written before the change
+    from those written after it.
     """
     check_level(image, MIRROR_FEATURE_LEVEL, "mirroring")
     if len(request.change_id) not in {0, ID_BYTES}:
@@ -91,10 +98,12 @@ def alter_mirrors(image: ClusterImage, request: AlterMirrorsRequest) -> Decision
 def new_mirror(
     image: ClusterImage, topic: TopicImage, partitions: int, change: MirrorChange
 ) -> MetadataRecord:
-    """Return the record that makes a new topic with this many partitions a mirror from the start."""
+    """Return the metadata record that makes a topic being created a mirror of another cluster's topic."""
     check_level(image, MIRROR_FEATURE_LEVEL, "mirroring")
     if change.state != TOPIC_MIRROR or change.promotions:
-        raise InvalidRequestError(f"new topic {topic.name} can only begin in the state mirror, unpromoted")
+        raise InvalidRequestError(
+            f"the mirror state of new topic {topic.name} must be 'mirror', without promotion offsets"
+        )
     _check_names(change)
     empty = MirrorRecord(
         topic_id=topic.topic_id, state=TOPIC_MIRROR, origin_id=change.origin_id or topic.topic_id
@@ -103,7 +112,11 @@ def new_mirror(
 
 
 def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
-    """Return the record that moves the next producer id into OWN_PRODUCER_IDS, unless that has been done."""
+    """Return the record that makes this cluster's producer ids jump away from those of a mirror's source.
+
+    The next id moves to a point in OWN_PRODUCER_IDS that depends on the cluster id. The list is empty if the
+    ids have already reached that range.
+    """
     if image.next_producer_id >= OWN_PRODUCER_IDS.start:
         return []
     position = int.from_bytes(sha256(image.cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)
@@ -111,10 +124,11 @@ def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
 
 
 def check_may_change(topic: TopicImage, mirror_version: int) -> None:
-    """Raise unless a caller may add partitions to the topic or change the settings that a link copies.
+    """Raise unless mirroring lets the caller add partitions to the topic or change its mirrored settings.
 
-    A mirror link passes the mirror version that it knows, and gets StaleMirrorVersionError if the topic has
-    another. Any other caller passes 0, and gets ReadOnlyTopicError unless the topic is writable.
+    The process that copies the topic from another cluster passes the version of the topic's mirroring state
+    that it knows, and gets StaleMirrorVersionError if the topic has another version. Any other caller passes
+    0, and gets ReadOnlyTopicError unless the topic is writable.
     """
     if mirror_version:
         _check_version(topic, mirror_version)
@@ -141,7 +155,7 @@ def _find_topics(image: ClusterImage, changes: Sequence[MirrorChange]) -> list[T
 
 
 def _changed(topic: TopicImage, change: MirrorChange) -> MirrorRecord:
-    """Validate a change against an existing topic, and return the topic's next mirror record."""
+    """Validate a requested change to an existing topic's mirroring state, and return the new state."""
     _check_version(topic, change.expected_version)
     _check_names(change)
     before = topic.mirror or MirrorRecord(topic_id=topic.topic_id, origin_id=topic.topic_id)
@@ -170,12 +184,12 @@ def _changed(topic: TopicImage, change: MirrorChange) -> MirrorRecord:
 def _next_record(
     name: str, before: MirrorRecord, change: MirrorChange, epochs: Sequence[int]
 ) -> MirrorRecord:
-    """Apply a change to a topic's mirror record. `epochs` has the next leader epoch of each partition."""
+    """Return a topic's mirroring state after `change`. `epochs` has each partition's next leader epoch."""
     link = change.link or before.link
     if not link and change.state != TOPIC_WRITABLE:
         raise InvalidRequestError(f"topic {name} needs the name of a mirror link")
     if change.cuts and change.state not in MIRROR_STATES:
-        raise InvalidRequestError(f"topic {name} can only be cut while it is a mirror")
+        raise InvalidRequestError(f"topic {name} can be truncated only while it is a mirror")
     if unknown := {cut.kind for cut in change.cuts} - set(CutKind.values()):
         raise InvalidRequestError(f"unknown kind of cut {min(unknown)}")
     cuts = [
@@ -211,7 +225,11 @@ def _next_record(
 def _add_history(
     record: MirrorRecord, before: MirrorRecord, change: MirrorChange, epochs: Sequence[int]
 ) -> None:
-    """Set the generation and the demotion epochs of a topic's next mirror record."""
+    """Fill in the history fields of `record`, a topic's next mirroring state.
+
+    `generation` increases when the topic stops being a mirror. `demotion_epochs` holds each partition's
+    leader epoch from when the topic became a mirror.
+    """
     was_mirror, is_mirror = before.state in MIRROR_STATES, record.state in MIRROR_STATES
     generation = max(before.generation, change.generation)
     record.generation = min(generation + 1, MAX_GENERATION) if was_mirror and not is_mirror else generation
@@ -220,7 +238,10 @@ def _add_history(
 
 
 def _uncovered(earlier: Iterable[MirrorCut], new: Iterable[MirrorCut]) -> list[MirrorCut]:
-    """Return the earlier cuts that a replica would still have to apply in addition to the new ones."""
+    """Return the `earlier` log truncations (cuts) of a mirror that the `new` ones do not make redundant.
+
+    An earlier truncation is redundant if a new one of the same partition removes at least the same records.
+    """
     by_partition = {cut.partition: cut for cut in new}
 
     def is_covered(cut: MirrorCut) -> bool:
@@ -234,7 +255,10 @@ def _uncovered(earlier: Iterable[MirrorCut], new: Iterable[MirrorCut]) -> list[M
 
 
 def _checked(name: str, positions: Sequence[Position], partitions: int) -> Sequence[Position]:
-    """Return the cuts, branches or promotions of a change, after checking their partitions and offsets."""
+    """Validate a list of per-partition offsets in a mirroring change of topic `name`, and return the list.
+
+    Each partition must exist and appear only once, and each offset must be from 0 to MAX_OFFSET.
+    """
     for each in positions:
         if each.partition >= partitions:
             raise UnknownPartitionError(f"topic {name} has no partition {each.partition}")
@@ -257,7 +281,9 @@ def _check_names(change: MirrorChange) -> None:
         try:
             check_topic_name(change.link)
         except InvalidTopicNameError as error:
-            raise InvalidRequestError(f"a mirror link is named like a topic: {error.message}") from None
+            raise InvalidRequestError(
+                f"the name of a mirror link must follow the rules for topic names: {error.message}"
+            ) from None
     if len(change.peer_cluster_id) > MAX_TEXT or not change.peer_cluster_id.isprintable():
         raise InvalidRequestError(f"peer_cluster_id must have at most {MAX_TEXT} printable characters")
     for field, value in (("peer_topic_id", change.peer_topic_id), ("origin_id", change.origin_id)):
