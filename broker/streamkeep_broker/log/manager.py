@@ -50,6 +50,9 @@ STOP_TIMEOUT_S = 1.5
 Logs that are not flushed by then go through recovery at the next start.
 """
 
+HUNG_FLUSH_S = 20.0
+"""A disk whose flush takes this long is considered hung rather than slow."""
+
 _logger = logging.getLogger(__name__)
 
 
@@ -389,8 +392,13 @@ class LogManager:
 
     @property
     def flush_delay_s(self) -> float:
-        """How long a flush currently takes on the slowest disk."""
-        return max((volume.flusher.delay_s for volume in self._volumes.values()), default=0.0)
+        """How long a flush currently takes on the slowest disk that has not hung.
+
+        Limits on replication lag grow with this delay, so a hung disk would otherwise disable them for the
+        partitions on the broker's other disks.
+        """
+        delays_s = (volume.flusher.delay_s for volume in self._volumes.values())
+        return max((delay_s for delay_s in delays_s if delay_s < HUNG_FLUSH_S), default=0.0)
 
     async def checkpoint(self) -> None:
         """Write log start offsets, recovery points and high watermarks to the checkpoint files now.

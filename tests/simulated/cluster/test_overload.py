@@ -4,13 +4,16 @@ import asyncio
 import os
 import random
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from streamkeep import Admin, Producer
 from tests.acceptance.replication.status import all_in_sync, topic_when
+from tests.sim.disk import SimDisk
 from tests.sim.simulation import run_simulation
 from tests.sim.whole_cluster import WholeCluster
+from tests.sim.workers import SimWorker, SimWorkers
 from tests.simulated.cluster.stories import TOPIC, acknowledged, led_anew, with_cluster, write
 
 PARTITIONS = 6
@@ -155,6 +158,36 @@ def test_a_leader_whose_disk_hangs_is_replaced_although_the_other_disks_are_slow
         relieve(cluster)
 
     under_writes(story)
+
+
+def test_a_hung_disk_does_not_keep_lost_followers_in_the_isr_of_the_brokers_other_disks(monkeypatch):
+    async def live(simulation):
+        cluster = WholeCluster(simulation, brokers=3, broker_settings={"data_dirs": "/data,/second"})
+        host, second_disk = cluster.brokers[1], SimWorkers(simulation.rng("second"))
+        host.disk = SimDisk(simulation.rng("disks"), mounts={Path("/second"): 1 << 40})
+        flusher = f"flush-{host.disk.file_system(Path('/second')).id}"
+
+        def start(workers, name):
+            is_second = host.machine and workers is host.machine.workers and name == flusher
+            return SimWorker(second_disk if is_second else workers, name)
+
+        monkeypatch.setattr(SimWorkers, "start", start)
+        await cluster.start()
+        async with cluster.client() as client, Admin(client) as admin, Producer(client) as producer:
+            await admin.create_topic(TOPIC, partitions=9)
+            await topic_when(admin, TOPIC, all_in_sync)
+            second_disk.stall()
+            await acknowledged([await producer.send(TOPIC, b"x", partition=each) for each in range(9)])
+            await asyncio.sleep(21.0)
+            partitions = (await admin.describe_topic(TOPIC)).partitions
+            assert any(1 not in each.isr for each in partitions)
+            healthy = next(each.partition for each in partitions if each.leader == 1)
+            cluster.fabric.cut_both("broker-1", "broker-2")
+            async with asyncio.timeout(5.0):
+                await producer.send_and_wait(TOPIC, b"x", partition=healthy)
+        assert not cluster.failures
+
+    run_simulation(1, live)
 
 
 @pytest.mark.parametrize(("round_trip_s", "timeout_ms"), [(0.7, 1_000), (1.8, 2_000)])
