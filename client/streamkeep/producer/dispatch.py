@@ -27,7 +27,7 @@ MAX_BATCHES = 10_000
 
 BUSY_S = 0.1
 """A broker counts as busy once a response takes this much longer than its fastest response did. The linger
-time then grows to half of the delay beyond that.
+time then grows to half of the delay beyond that, within the limits below.
 """
 MAX_BUSY_LINGER_S = 5.0
 SPARE_TIME_SHARE = 0.25
