@@ -217,7 +217,7 @@ class RegistrySerializer:
         """Fetch a registered schema's imports, and build the format for the schema's type."""
         if schema.type not in formats:
             raise SchemaRegistryError(
-                f"schema {schema_id} has the type {schema.type[:20]!r}",
+                f"schema {schema_id} has the type {schema.type[:20]!r}, which cannot be used here",
                 advice="To write Protobuf, pass the generated message class as `schema`.",
             )
         imports: dict[str, str] = {}
