@@ -5,7 +5,7 @@ from contextlib import contextmanager, suppress
 
 from streamkeep import Admin, Consumer, Producer, errors
 from tests.sim.mirroring.ledger import GROUP, INPUT, NEW_PRODUCERS, OUTPUT, SIDE, TABLE, Transaction, Write
-from tests.sim.violation import InvariantError
+from tests.sim.violation import InvariantError, require
 
 TRANSACTION_TIMEOUT_MS = 3_000
 RETRY_S = 0.3
@@ -52,6 +52,7 @@ class Applications:
             topic, write.value, key=write.key, partition=write.partition[1], headers=headers
         )
         write.offset, write.acked_s = (await sent).offset, asyncio.get_running_loop().time()
+        require(write.offset >= 0, NEW_PRODUCERS, f"{write} was taken for a duplicate of an old batch")
 
     async def transact(self, client):
         """Run transactions, some of which stay open across restore points."""

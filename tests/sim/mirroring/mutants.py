@@ -70,7 +70,7 @@ MUTANTS = tuple(
             "mirror-producers-kept",
             "a promoted partition remembers the other cluster's producers",
             remember_copied_producers,
-            0,
+            2,
         ),
         (
             "mirror-live-log-start",
@@ -78,7 +78,7 @@ MUTANTS = tuple(
             adopt_the_live_log_start,
             0,
         ),
-        ("mirror-compacts-ahead", "a mirror is compacted past the restore point", compact_past_the_point, 0),
+        ("mirror-compacts-ahead", "a mirror is compacted past the restore point", compact_past_the_point, 2),
         ("mirror-cut-skipped", "a replica leads without applying its cut", lead_without_cutting, 0),
     )
 )
