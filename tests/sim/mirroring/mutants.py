@@ -33,9 +33,10 @@ def adopt_the_live_log_start():
 
     async def commit_progress(self):
         log_start = await self._source.log_start(self._partition)
-        self._appender.set_limits(
-            log_start_offset=log_start, compaction_limit=0, lag_ms=None, on_stored=lambda: None
-        )
+        if self._appender.stored.log_start_offset < log_start <= self._appender.stored.end_offset:
+            self._appender.set_limits(
+                log_start_offset=log_start, compaction_limit=0, lag_ms=None, on_stored=lambda: None
+            )
         await rightly(self)
 
     return patch.object(copier._Attempt, "_commit_progress", commit_progress)
@@ -79,6 +80,6 @@ MUTANTS = tuple(
             0,
         ),
         ("mirror-compacts-ahead", "a mirror is compacted past the restore point", compact_past_the_point, 2),
-        ("mirror-cut-skipped", "a replica leads without applying its cut", lead_without_cutting, 0),
+        ("mirror-cut-skipped", "a replica leads without applying its cut", lead_without_cutting, 2),
     )
 )
