@@ -130,10 +130,9 @@ class Coordinators:
     ) -> R:
         """Try the coordinators in turn for up to `timeout_s`, and return the first usable response.
 
-        `check` may reject a response by raising; after NOT_ACTIVE and similar errors the next coordinator is
-        tried. A response for which `is_fallback` is true is returned only if there is no better one. On
-        timeout, raises NoQuorumError, UnavailableError or TimedOutError with the addresses. An error that
-        every coordinator would return is raised immediately.
+        `check` may reject a response by raising. A response for which `is_fallback` is true is returned only
+        if there is no better one. An error that every coordinator would return is raised immediately. On
+        timeout, raises NoQuorumError, UnavailableError or TimedOutError with the addresses.
         """
 
         async def ask(address: str) -> R:
@@ -153,6 +152,10 @@ class Coordinators:
             pace=PACE,
             is_fallback=is_fallback,
         )
+        return await self._run(search, timeout_s)
+
+    async def _run(self, search: Search[R], timeout_s: float) -> R:
+        """Run a search for a coordinator that answers, and keep its failures for `last_failure`."""
         self._failures = search.failures
         try:
             answer = await search.run(timeout_s=timeout_s)

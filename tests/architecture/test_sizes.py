@@ -11,7 +11,7 @@ MAX_FUNCTION_LINES = 40
 
 def test_a_function_fits_on_a_screen() -> None:
     lines = {
-        f"{module.name}:{node.name}": (node.end_lineno or node.lineno) - node.lineno + 1
+        f"{module.name}:{node.lineno} {node.name}": (node.end_lineno or node.lineno) - node.lineno + 1
         for module in [*modules(), *modules_around()]
         for node in functions(module.tree)
     }

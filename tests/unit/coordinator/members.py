@@ -62,8 +62,12 @@ class Coordinator:
             on_activate=lambda: None,
             on_elected=lambda _kind: None,
         )
+        self._services = self._create_services(coordinator_id)
+        self.client: Channel = simulation.machine(f"client-{coordinator_id}").network.dial(self.address)
+
+    def _create_services(self, coordinator_id: int) -> list:
         describer = Describer(self.consensus, coordinator_id, lambda: self.address)
-        self._services = [
+        return [
             MetadataService(self.images, self.controller, self.consensus, describer).service(),
             AdminService(
                 self.controller,
@@ -77,12 +81,11 @@ class Coordinator:
                 self.controller,
                 self.consensus,
                 self.active_tasks,
-                clock,
+                self.machine.clock,
                 session_timeout_ms=3000,
                 heartbeat_interval_ms=500,
             ).service(),
         ]
-        self.client: Channel = simulation.machine(f"client-{coordinator_id}").network.dial(self.address)
 
     async def serve(self) -> None:
         await self.machine.spawn(self.machine.network.serve(self.address, self._services))
