@@ -10,6 +10,7 @@ follow, watches the lag of a dead link, and switches 100 partitions over under a
 import asyncio
 import itertools
 import json
+import math
 import random
 import re
 import sys
@@ -182,6 +183,10 @@ def exported_lag_s(cluster):
 
 
 async def watch_dead_link(regions, checks):
+    async def is_known():  # A new leader exports an infinite lag until the link reports to it.
+        assert math.isfinite(await asyncio.to_thread(exported_lag_s, regions.west))
+
+    await eventually(is_known)
     await regions.link.kill()
     reported, exported = [], []
     for _ in range(4):
