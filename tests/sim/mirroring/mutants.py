@@ -77,7 +77,7 @@ MUTANTS = tuple(
             "mirror-live-log-start",
             "a mirror adopts the source's current log start instead of the restore point's",
             adopt_the_live_log_start,
-            0,
+            10,
         ),
         ("mirror-compacts-ahead", "a mirror is compacted past the restore point", compact_past_the_point, 2),
         ("mirror-cut-skipped", "a replica leads without applying its cut", lead_without_cutting, 2),

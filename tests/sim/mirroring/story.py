@@ -9,7 +9,7 @@ from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
 from streamkeep_common import topics
-from streamkeep_coordinator.metadata import internal_topics
+from streamkeep_coordinator.metadata import internal_topics, mirrors
 from tests.sim.groups.story import few_offsets_partitions
 from tests.sim.mirroring import ledger
 from tests.sim.mirroring.commands import Run, operate
@@ -331,6 +331,8 @@ async def check_cut_was_saved(world, snapshot):
 @contextmanager
 def shortened():
     with few_offsets_partitions(), ExitStack() as stack:
+        # Producer ids collide, as those that were issued before a cluster's first mirror can.
+        stack.enter_context(patch.object(mirrors, "OWN_PRODUCER_IDS", range(1, 2)))
         for module in (topics, internal_topics):
             stack.enter_context(patch.object(module, "TRANSACTIONS_PARTITIONS", 2))
         yield

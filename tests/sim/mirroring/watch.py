@@ -14,7 +14,7 @@ from streamkeep_common.records.frame import ABORT
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 from streamkeep_proto.v1.records_pb2 import LogSegment
 from streamkeep_proto.v1.restore_points_pb2 import TakeRestorePointResponse
-from tests.sim.mirroring.ledger import FENCED, GROUP, INPUT, ONE_WRITABLE, OUTPUT
+from tests.sim.mirroring.ledger import FAILED_OVER, FENCED, GROUP, INPUT, ONE_WRITABLE, OUTPUT
 from tests.sim.quorum.inside import look_inside
 from tests.sim.replication.frames import LogFiles
 from tests.sim.violation import InvariantError
@@ -36,6 +36,8 @@ class Watch:
         self._states = {}
         """The topic's state in each leader epoch, by topic id, partition and epoch."""
         self._newest = {}
+        self._explained_starts = defaultdict(int)
+        """For each partition, the highest log start of any restore point, or the end of a hole."""
         self.point_requested = asyncio.Event()
         world.fabric.taps[TAKE_RESTORE_POINT.path] = self._on_point_message
 
@@ -74,6 +76,8 @@ class Watch:
     def _check_point(self, point):
         """Check a restore point against the source's disks, since a disaster could make it the last one."""
         partitions = {(each.topic, n): at for each in point.topics for n, at in enumerate(each.partitions)}
+        for each, at in partitions.items():
+            self._explained_starts[each] = max(self._explained_starts[each], at.log_start_offset)
         if (INPUT, 0) not in partitions or (OUTPUT, 0) not in partitions:
             return
         outputs = [self._committed_outputs(number, partitions[OUTPUT, number]) for number in (0, 1)]
@@ -114,6 +118,12 @@ class Watch:
             self._world.fail(InvariantError(FENCED, f"a replaced subscription appended to {log.name}"))
         if state not in (TOPIC_MIRROR, TOPIC_PROMOTING):
             self._world.fail(InvariantError(FENCED, f"a link appended to {log.name} in its epoch {epoch}"))
+        starts, partition = self._explained_starts, (log.topic, log.partition)
+        starts[partition] = max(starts[partition], push.skip_to_offset)
+        is_first_term = len(self._world.ledger.terms) == 1 and not self.allows_two_writable
+        if is_first_term and log.topic == INPUT and push.log_start_offset > starts[partition]:
+            detail = f"{log.name} now starts at {push.log_start_offset}, beyond every restore point's start"
+            self._world.fail(InvariantError(FAILED_OVER, detail))
         if state == TOPIC_MIRROR and had_records and push.skip_to_offset > push.previous_end_offset:
             self._world.simulation.note("hole", f"{log.name} up to {push.skip_to_offset}")
 
