@@ -4,8 +4,10 @@ from functools import partial
 
 import pytest
 
+from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
+from streamkeep.mirror.operations.switchover import switchover_from_kafka
 from streamkeep_common.methods import INIT_PRODUCER
 from streamkeep_proto.v1.broker_pb2 import InitProducerRequest
 from tests.sim.regions import in_two_regions
@@ -92,3 +94,20 @@ async def test_producers_that_start_after_a_failover_share_no_id_with_those_of_t
     new = await new_ids(regions.west)
     await regions.operate(failback, config)
     assert len(old | new | await new_ids(regions.east)) == 60
+
+
+@in_two_regions
+async def test_a_switchover_from_kafka_leaves_no_selected_topic_behind(regions):
+    """A Streamkeep cluster stands in for Kafka, since the switchover only uses the `Source` protocol."""
+
+    def move(config, source, destination, **options):
+        return switchover_from_kafka(config, ClusterSource(source, config), destination, **options)
+
+    for side, topic in ((regions.east, "t"), (regions.west, "taken"), (regions.east, "taken")):
+        await side.admin.create_topic(topic, partitions=1)
+    config = regions.config("*")
+    await regions.run_link(config, topics=["t"])
+    with pytest.raises(MirrorOperationError, match="has not copied taken"):
+        await regions.operate(move, config)
+    assert await regions.west.state("t") == "mirror"
+    assert (await regions.operate(move, config, topics=["t"])).topics == ["t"]

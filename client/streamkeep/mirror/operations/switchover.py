@@ -226,12 +226,10 @@ async def switchover_from_kafka(
     Kafka cannot be made read-only, so stop its producers and consumers first. Raises MirrorOperationError if
     a group has members, or if an end offset or a committed offset changes within 10 s.
     """
-    selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
-    mirrors, report = plans.plan_failover(selected)
+    mirrors, report = await _plan_from_kafka(config, source, destination, topics)
     if not mirrors:
         return report
     promotion = Promotion(destination, config.name, report, keep_all=True)
-    plans.check_not_cut(mirrors)
     progress(f"checking that the Kafka topics stay unchanged for {KAFKA_QUIET_S:g} s")
     first = await _kafka_positions(config, source, mirrors)
     await destination.clock.sleep(KAFKA_QUIET_S)
@@ -252,6 +250,23 @@ async def switchover_from_kafka(
         raise
     await promotion.finish(promoting, changes)
     return report
+
+
+async def _plan_from_kafka(
+    config: LinkConfig, source: Source, destination: Client, topics: Collection[str]
+) -> tuple[list[TopicInfo], Report]:
+    """Return the mirrors that a switchover from Kafka must make writable, and the switchover's report.
+
+    Raises MirrorOperationError if `topics` is empty, meaning the whole link, and a Kafka topic has no mirror.
+    """
+    selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
+    mirrors, report = plans.plan_failover(selected)
+    plans.check_not_cut(mirrors)
+    if mirrors and not topics:
+        uncopied = (await source.describe()).topics.keys() - {each.name for each in selected}
+        if uncopied:
+            raise MirrorOperationError(f"the link has not copied {listed(uncopied)}", advice=LINK_ADVICE)
+    return mirrors, report
 
 
 async def _wait_for_positions(
