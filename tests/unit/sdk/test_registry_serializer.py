@@ -3,8 +3,12 @@
 import asyncio
 import json
 from base64 import b64encode
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
 from ipaddress import ip_address
+from math import inf, nan
+from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
@@ -36,6 +40,9 @@ from tests.support.waiting import DEADLINE_S
 CONTEXT = SerializationContext("orders", MessageField.VALUE)
 SUBJECT = "orders-value"
 TIME = {"type": "long", "logicalType": "timestamp-millis"}
+DATE = {"type": "int", "logicalType": "date"}
+MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": 2}
+ID = {"type": "string", "logicalType": "uuid"}
 JSON_SCHEMA = {
     "type": "object",
     "title": "Order",
@@ -123,6 +130,85 @@ def test_any_avro_type_may_refer_to_other_subjects(registry, schema, value, payl
 def test_a_value_that_avro_cannot_represent_is_refused(registry, schema, value, message):
     with pytest.raises(ValueError, match=message):
         RegistrySerializer(registry.url, SUBJECT, schema).encode(value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        ("float", 1e300),
+        ("float", 1e-300),
+        ("double", 2**60 + 1),
+        (["double", "long"], 2**60 + 1),
+        ({"type": "map", "values": {"type": "array", "items": ["null", "float"]}}, {"k": [None, -1e300]}),
+        (["null", "float"], ("float", 1e300)),
+        (TIME, datetime(2013, 1, 1, microsecond=1, tzinfo=UTC)),
+        (TIME, datetime(2013, 1, 1)),
+        ({"type": "long", "logicalType": "local-timestamp-millis"}, datetime(2013, 1, 1, tzinfo=UTC)),
+        ({"type": "int", "logicalType": "time-millis"}, time(12, microsecond=1)),
+        (DATE, datetime(2013, 1, 1, 12, tzinfo=UTC)),
+    ],
+)
+def test_a_value_that_avro_would_change_is_refused_with_its_field(registry, kind, value):
+    serializer = RegistrySerializer(registry.url, SUBJECT, record({"name": "x", "type": kind}))
+    with pytest.raises(ValueError, match=r"value\.x.* would be stored as"):
+        serializer.encode({"n": 1, "x": value})
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "stored"),
+    [
+        ("float", 0.1, 0.10000000149011612),
+        ("float", -inf, -inf),
+        ("double", nan, nan),
+        ("double", 2**60, 2.0**60),
+        (["double", "long"], ("long", 2**60 + 1), 2**60 + 1),
+        ({"type": "array", "items": ["string", "double"]}, ("a", 1.5), ["a", 1.5]),
+        (TIME, 0, datetime(1970, 1, 1, tzinfo=UTC)),
+        (
+            TIME,
+            datetime(2013, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")),
+            datetime(2013, 10, 27, 1, 30, tzinfo=UTC),
+        ),
+        (DATE, "2013-01-01", date(2013, 1, 1)),
+        (MONEY, Decimal("1.5"), Decimal("1.50")),
+        (ID, str(UUID(int=1)), UUID(int=1)),
+    ],
+)
+def test_avro_accepts_exact_values_and_ordinary_rounding_to_float(registry, kind, value, stored):
+    serializer = RegistrySerializer(registry.url, SUBJECT, record({"name": "x", "type": kind}))
+    assert repr(serializer.decode(serializer.encode({"n": 1, "x": value}))["x"]) == repr(stored)
+
+
+@pytest.mark.parametrize(
+    ("kind", "default", "expected"),
+    [
+        (DATE, 1, date(1970, 1, 2)),
+        ([TIME, "null"], 0, datetime(1970, 1, 1, tzinfo=UTC)),
+        (["null", TIME], None, None),
+        (
+            {"type": "map", "values": {"type": "array", "items": MONEY}},
+            {"k": ["ÿ"]},
+            {"k": [Decimal("-0.01")]},
+        ),
+        (
+            record({"name": "on", "type": DATE}, name="Part"),
+            {"n": 2, "on": 0},
+            {"n": 2, "on": date(1970, 1, 1)},
+        ),
+        (ID, str(UUID(int=1)), UUID(int=1)),
+        (ID, "", ""),
+    ],
+)
+def test_a_readers_default_has_its_logical_type(registry, kind, default, expected):
+    old, new = record(), record({"name": "x", "type": kind, "default": default})
+    for nest, wrap in (
+        (lambda it: it, lambda it: it),
+        (lambda it: {"type": "array", "items": it}, lambda it: [it]),
+    ):
+        data = RegistrySerializer(registry.url, SUBJECT, nest(old)).encode(wrap({"n": 1}))
+        assert RegistrySerializer(registry.url, SUBJECT, nest(new)).decode(data) == wrap(
+            {"n": 1, "x": expected}
+        )
 
 
 def test_an_unresolved_json_reference_is_a_fault_of_the_schema(registry):

@@ -1,4 +1,4 @@
-"""Encodes and decodes what follows the schema id in a record, for Avro, JSON Schema and Protobuf. No I/O."""
+"""Encodes and decodes what follows the schema id in a record, for JSON Schema and Protobuf. No I/O."""
 
 from __future__ import annotations
 
@@ -31,52 +31,6 @@ BUILT_IN_FILE = re.compile(r"(google/(protobuf|type)|confluent)/.*")
 references.
 """
 _GOOGLE_FILE = re.compile(r"(google/(?:protobuf|type)/[a-z_]+)\.proto")
-
-
-class AvroFormat:
-    """Avro's binary encoding. `imports` has the referenced schemas, each after those that it needs.
-
-    With a `reader`, decoded values are converted to that schema by Avro's resolution rules.
-    """
-
-    def __init__(self, text: str, imports: Mapping[str, str], reader: AvroFormat | None = None) -> None:
-        named: dict[str, Any] = {}
-        for each in imports.values():
-            fastavro.parse_schema(json.loads(each), named)
-        self.schema: Any = fastavro.parse_schema(json.loads(text), named)
-        if imports:  # fastavro keeps the imported types only with a top-level record.
-            self.schema = fastavro.parse_schema(_inline_types(self.schema, named, set()))
-        self._has_uuid = any('"uuid"' in each for each in (text, *imports.values()))
-        self._reader = None if reader is None or reader.schema == self.schema else reader.schema
-        self._is_raw = self.schema in ("bytes", {"type": "bytes"})
-        """Confluent's serializers write a top-level `bytes` value without its length."""
-
-    def encode(self, value: Any) -> bytes:
-        out = BytesIO()
-        try:
-            fastavro.validate(value, self.schema)  # The writer alone would accept an int of 40 bits.
-            if self._is_raw:
-                return bytes(value)
-            fastavro.schemaless_writer(out, self.schema, value, strict_allow_default=True)
-        except fastavro.validation.ValidationError as error:
-            raise ValueError("; ".join(map(str, error.errors))) from None
-        except OverflowError as error:
-            raise ValueError(str(error)) from None
-        if self._has_uuid:  # fastavro writes any string as a UUID, and then cannot read it.
-            fastavro.schemaless_reader(BytesIO(out.getvalue()), self.schema, None)
-        return out.getvalue()
-
-    def decode(self, payload: bytes) -> Any:
-        if self._is_raw:
-            return payload
-        source = BytesIO(payload)
-        try:
-            value = fastavro.schemaless_reader(source, self.schema, self._reader)
-        except Exception as error:  # fastavro raises many kinds of errors for damaged input.
-            raise ValueError(f"invalid Avro data: {str(error) or type(error).__name__}") from error
-        if source.tell() < len(payload):
-            raise ValueError(f"{len(payload) - source.tell()} bytes follow the Avro value")
-        return value
 
 
 class JsonFormat:
@@ -167,28 +121,6 @@ class DescriptorFormat:
         proto.name = name
         self._loaded.add(name)
         return self._pool.AddSerializedFile(proto.SerializeToString())
-
-
-def _inline_types(schema: Any, named: Mapping[str, Any], defined: set[str]) -> Any:
-    """Return a parsed Avro schema in which each type of `named` is defined where it is first used."""
-    if isinstance(schema, list):
-        return [_inline_types(each, named, defined) for each in schema]
-    if isinstance(schema, str):
-        is_new = schema in named and schema not in defined
-        return _inline_types(named[schema], named, defined) if is_new else schema
-    result = {key: value for key, value in schema.items() if not key.startswith("__")}
-    if schema["type"] in ("record", "error", "enum", "fixed"):
-        if schema["name"] in defined:
-            return schema["name"]
-        defined.add(schema["name"])
-        result["namespace"] = ""  # Parsed names are already qualified.
-    for key in result.keys() & {"items", "values"}:
-        result[key] = _inline_types(result[key], named, defined)
-    if "fields" in result:
-        result["fields"] = [
-            each | {"type": _inline_types(each["type"], named, defined)} for each in result["fields"]
-        ]
-    return result
 
 
 def parse_descriptor(text: str) -> FileDescriptorProto | None:

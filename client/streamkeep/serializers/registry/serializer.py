@@ -19,10 +19,10 @@ from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
 from streamkeep.serializers import JSON, SchemaRegistryError, SchemaRegistryUnavailableError
+from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.client import NotRegisteredError, Reference, RegistryClient, Schema
 from streamkeep.serializers.registry.formats import (
     BUILT_IN_FILE,
-    AvroFormat,
     DescriptorFormat,
     JsonFormat,
     MessageFormat,

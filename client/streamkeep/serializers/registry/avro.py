@@ -1,0 +1,169 @@
+"""Encodes and decodes the Avro value that follows the schema id in a record. No I/O."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from array import array
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime
+from io import BytesIO
+from numbers import Integral
+from typing import Any
+
+import fastavro
+from fastavro.read import LOGICAL_READERS
+
+_CONVERTING_TYPE = re.compile(r'"(float|double|logicalType)"')
+"""Matches the text of a schema for which fastavro may write another value than the one that it is given."""
+
+
+class AvroFormat:
+    """Avro's binary encoding. `imports` has the referenced schemas, each after those that it needs.
+
+    With a `reader`, decoded values are converted to that schema by Avro's resolution rules.
+    """
+
+    def __init__(self, text: str, imports: Mapping[str, str], reader: AvroFormat | None = None) -> None:
+        named: dict[str, Any] = {}
+        for each in imports.values():
+            fastavro.parse_schema(json.loads(each), named)
+        self.schema: Any = fastavro.parse_schema(json.loads(text), named)
+        self._inlined = _inline_types(self.schema, named, set())
+        if imports:  # fastavro keeps the imported types only with a top-level record.
+            self.schema = fastavro.parse_schema(self._inlined)
+        self._may_convert = any(_CONVERTING_TYPE.search(each) for each in (text, *imports.values()))
+        self._resolution: tuple[Any, Any] | None = None
+        """The wrapped schemas of the writer and the reader, if they differ."""
+        if reader is not None and reader.schema != self.schema:
+            self._resolution = _parse_wrapped(self._inlined), _parse_wrapped(reader._inlined)
+        self._is_raw = self.schema in ("bytes", {"type": "bytes"})
+        """Confluent's serializers write a top-level `bytes` value without its length."""
+
+    def encode(self, value: Any) -> bytes:
+        """Encode a value. Raises ValueError if it does not match the schema or cannot be stored exactly."""
+        out = BytesIO()
+        try:
+            fastavro.validate(value, self.schema)  # The writer alone would accept an int of 40 bits.
+            if self._is_raw:
+                return bytes(value)
+            fastavro.schemaless_writer(out, self.schema, value, strict_allow_default=True)
+            if self._may_convert:  # Reading also fails for a string that was written as a UUID and is none.
+                stored = fastavro.schemaless_reader(BytesIO(out.getvalue()), self.schema, None)
+                _check_unchanged(value, stored, "value")
+        except fastavro.validation.ValidationError as error:
+            raise ValueError("; ".join(map(str, error.errors))) from None
+        except OverflowError as error:
+            raise ValueError(str(error)) from None
+        return out.getvalue()
+
+    def decode(self, payload: bytes) -> Any:
+        if self._is_raw:
+            return payload
+        source = BytesIO(payload)
+        try:
+            value: Any = fastavro.schemaless_reader(source, *(self._resolution or (self.schema, None)))
+        except Exception as error:  # fastavro raises many kinds of errors for damaged input.
+            raise ValueError(f"invalid Avro data: {str(error) or type(error).__name__}") from error
+        if source.tell() < len(payload):
+            raise ValueError(f"{len(payload) - source.tell()} bytes follow the Avro value")
+        return value if self._resolution is None else value["value"]
+
+
+def _check_unchanged(given: Any, stored: Any, path: str) -> None:
+    """Raise ValueError unless `stored`, the result of encoding and decoding `given`, is the same value."""
+    if _names_union_branch(given, stored):
+        given = given[1]
+    if isinstance(stored, dict):
+        for key, item in stored.items():
+            if key in given:
+                _check_unchanged(given[key], item, f"{path}.{key}")
+    elif isinstance(stored, list):
+        for index, (given_item, item) in enumerate(zip(given, stored, strict=True)):
+            _check_unchanged(given_item, item, f"{path}[{index}]")
+    elif not _is_same(given, stored):
+        raise ValueError(
+            f"{path} is {given}, which would be stored as {stored}; convert it to fit the schema"
+        )
+
+
+def _names_union_branch(given: Any, stored: Any) -> bool:
+    """Return whether `given` is fastavro's `(type name, value)` notation, rather than an array."""
+    is_pair = isinstance(given, tuple) and len(given) == 2 and isinstance(given[0], str)
+    is_array = is_pair and isinstance(stored, list) and len(stored) == 2 and str(stored[0]) == given[0]
+    return is_pair and not is_array
+
+
+def _is_same(given: Any, stored: Any) -> bool:
+    """Return whether a scalar was stored exactly, apart from the rounding of a Python float to 32 bits."""
+    if isinstance(stored, float):
+        if isinstance(given, Integral):  # NumPy would round its integers before comparing them.
+            return int(given) == stored
+        is_rounded = isinstance(given, float) and stored == array("f", [given])[0]
+        return given == stored or math.isnan(stored) or (is_rounded and 0 < abs(stored) < math.inf)
+    if isinstance(given, datetime) and given.utcoffset() is not None:
+        given = given.astimezone(UTC)  # An ambiguous local time is never equal to a time in another zone.
+    # A logical type may also be given as its underlying type, which is written as it is.
+    return isinstance(given, Integral | str | bytes | bytearray) or bool(given == stored)
+
+
+def _parse_wrapped(schema: Any) -> Any:
+    """Parse a self-contained schema as the only field, `value`, of a record, and convert its defaults.
+
+    The record has the same encoding as its field. fastavro would parse any other type again for each value,
+    and reject the converted defaults.
+    """
+    named: dict[str, Any] = {}
+    wrapper = {"type": "record", "name": "StreamkeepValue", "fields": [{"name": "value", "type": schema}]}
+    parsed = fastavro.parse_schema(wrapper, named)
+    for each in named.values():
+        for field in each.get("fields", ()):
+            if "default" in field:
+                field["default"] = _convert_default(field["default"], field["type"], named)
+    return parsed
+
+
+def _convert_default(default: Any, schema: Any, named: Mapping[str, Any]) -> Any:
+    """Return a field's JSON default with its logical types applied, which fastavro omits for defaults."""
+    if isinstance(schema, list):
+        schema = next((each for each in schema if each != "null"), "null")
+    if isinstance(schema, str):
+        schema = named.get(schema, {"type": schema})
+    if isinstance(default, list) and "items" in schema:
+        return [_convert_default(each, schema["items"], named) for each in default]
+    if isinstance(default, dict):
+        types = {each["name"]: each["type"] for each in schema.get("fields", ())}
+        other = schema.get("values", "null")
+        return {key: _convert_default(each, types.get(key, other), named) for key, each in default.items()}
+    if isinstance(default, str) and schema["type"] in ("bytes", "fixed"):
+        default = default.encode("latin-1")
+    convert = LOGICAL_READERS.get(f"{schema['type']}-{schema.get('logicalType')}")
+    if convert is not None and default is not None:
+        # A placeholder that is no value of the logical type, such as "" for a UUID, stays as it is.
+        with suppress(ValueError, TypeError, OverflowError):
+            return convert(default, schema, None)
+    return default
+
+
+def _inline_types(schema: Any, named: Mapping[str, Any], defined: set[str]) -> Any:
+    """Return a parsed Avro schema in which each type of `named` is defined where it is first used."""
+    if isinstance(schema, list):
+        return [_inline_types(each, named, defined) for each in schema]
+    if isinstance(schema, str):
+        is_new = schema in named and schema not in defined
+        return _inline_types(named[schema], named, defined) if is_new else schema
+    result = {key: value for key, value in schema.items() if not key.startswith("__")}
+    if schema["type"] in ("record", "error", "enum", "fixed"):
+        if schema["name"] in defined:
+            return schema["name"]
+        defined.add(schema["name"])
+        result["namespace"] = ""  # Parsed names are already qualified.
+    for key in result.keys() & {"items", "values"}:
+        result[key] = _inline_types(result[key], named, defined)
+    if "fields" in result:
+        result["fields"] = [
+            each | {"type": _inline_types(each["type"], named, defined)} for each in result["fields"]
+        ]
+    return result
