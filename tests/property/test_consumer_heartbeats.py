@@ -242,7 +242,7 @@ def advance_without_waiting(self, member, advance=Reconciliation.advance):
     ("method", "mutant"),
     [
         ("advance", advance_without_waiting),
-        ("released", lambda _, member: member.releasing),
+        ("released", lambda _, member, _now_s: member.releasing),
     ],
 )
 def test_the_model_detects_a_host_that_frees_partitions_too_early(monkeypatch, method, mutant):

@@ -450,6 +450,7 @@ class ConsumerMemberRecord(_message.Message):
     PRINCIPAL_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
     HAS_LEFT_FIELD_NUMBER: _builtins.int
+    UNCONFIRMED_FIELD_NUMBER: _builtins.int
     instance_id: _builtins.str
     """The static member id; empty for a dynamic member."""
     client_id: _builtins.str
@@ -476,6 +477,12 @@ class ConsumerMemberRecord(_message.Message):
     def subscription(self) -> _groups_pb2.Subscription:
         """The member's subscription."""
 
+    @_builtins.property
+    def unconfirmed(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.TopicPartitions]:
+        """The partitions that were sent to this KIP-848 member and revoked before it reported them, and that it may still
+        be taking. Requires feature level 9.
+        """
+
     def __init__(
         self,
         *,
@@ -489,10 +496,11 @@ class ConsumerMemberRecord(_message.Message):
         principal: _builtins.str = ...,
         host: _builtins.str = ...,
         has_left: _builtins.bool = ...,
+        unconfirmed: _abc.Iterable[_groups_pb2.TopicPartitions] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["subscription", b"subscription"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "has_left", b"has_left", "host", b"host", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "principal", b"principal", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "has_left", b"has_left", "host", b"host", "instance_id", b"instance_id", "joined_ms", b"joined_ms", "max_processing_ms", b"max_processing_ms", "principal", b"principal", "rack", b"rack", "session_timeout_ms", b"session_timeout_ms", "subscription", b"subscription", "unconfirmed", b"unconfirmed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Container
+from copy import copy
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from streamkeep_broker.groups.classic.requests import Identity
 from streamkeep_broker.groups.consumer_groups import ConsumerGroups
 from streamkeep_broker.groups.group import Group, GroupKind, Member, Partition
-from streamkeep_broker.groups.heartbeats.reconciliation import Reconciliation
+from streamkeep_broker.groups.heartbeats.reconciliation import Reconciliation, stored_unconfirmed
 from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.records import as_columns, member_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
@@ -201,9 +203,9 @@ class HeartbeatMembers:
         if not member.epoch:
             raise UnavailableError(f"the assignment of group {group.name} could not be stored")
         if not state.is_acknowledged:
-            subscribed = {topic.topic_id for topic in self._topics.subscribed(member.about).values()}
-            state.check_acknowledged(subscribed, self._topics.image.topics, self._now_s())
+            state.check_acknowledged(self._awaited_topics(member), self._topics.image.topics, self._now_s())
         self._consumers.release(group, member, state.released(member, self._now_s()))
+        self._store_unconfirmed(group, member, state)
         has_changed = state.advance(member)
         self._check_progress(group, member, state, request)
         has_assignment = state.is_acknowledged and request.epoch == state.epoch and request.owned is None
@@ -213,6 +215,24 @@ class HeartbeatMembers:
             min(INTERVAL_MS if is_done else RECONCILING_INTERVAL_MS, member.about.session_timeout_ms // 3),
             None if has_assignment and not has_changed else state.partitions,
         )
+
+    def _awaited_topics(self, member: Member) -> Container[bytes]:
+        """Return the ids of the topics whose partitions the client must report before its next assignment.
+
+        These are its subscribed topics, or all topics if unconfirmed partitions cannot be stored yet.
+        """
+        if self._topics.image.feature_level < KAFKA_TRANSACTIONS_FEATURE_LEVEL:
+            return self._topics.image.topics
+        return {topic.topic_id for topic in self._topics.subscribed(member.about).values()}
+
+    def _store_unconfirmed(self, group: Group, member: Member, state: Reconciliation) -> None:
+        """Store the partitions that the client may still be taking, so that a new host does not free them."""
+        if state.unconfirmed != stored_unconfirmed(member):
+            about = copy(member.about)
+            about.ClearField("unconfirmed")
+            for topic_id, numbers in as_columns(state.unconfirmed):
+                about.unconfirmed.add(topic_id=topic_id, partitions=numbers)
+            self._store.write([member_change(group.name, member.member_id, about)])
 
     def _check_progress(
         self, group: Group, member: Member, state: Reconciliation, request: Heartbeat

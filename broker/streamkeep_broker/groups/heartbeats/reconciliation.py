@@ -23,10 +23,11 @@ class _Unconfirmed(NamedTuple):
     """Partitions that were sent to a client, which has either ignored them or is still taking them.
 
     `report` is what the client last said it owns. It repeats that report until it has applied an assignment.
+    It is None after a change of the group's host, until the client has repeated it.
     """
 
     partitions: frozenset[Partition]
-    report: frozenset[Partition]
+    report: frozenset[Partition] | None
     since_s: float
 
 
@@ -56,6 +57,11 @@ class Reconciliation:
         """Whether the client has applied the latest assignment that it was sent."""
         return self._is_acknowledged
 
+    @property
+    def unconfirmed(self) -> frozenset[Partition]:
+        """The partitions of earlier assignments that the client never reported, but may still be taking."""
+        return self._unconfirmed.partitions if self._unconfirmed else frozenset()
+
     def resume(self, member: Member, epoch: int, now_s: float) -> None:
         """Initialize the state for a client whose last assignment came from the group's previous coordinator.
 
@@ -67,6 +73,8 @@ class Reconciliation:
         else:
             self.partitions = frozenset(each for each, since in member.held.items() if since <= epoch)
         self.epoch = self.client_epoch = epoch
+        if unconfirmed := stored_unconfirmed(member):
+            self._unconfirmed = _Unconfirmed(unconfirmed, None, now_s)
         self.forget_report(now_s)
 
     def forget_report(self, now_s: float) -> None:
@@ -84,6 +92,8 @@ class Reconciliation:
             if not owned.isdisjoint(self._unconfirmed.partitions):  # The client has taken them after all.
                 self.forget_report(now_s)
                 self._unconfirmed = None
+            elif self._unconfirmed.report is None:
+                self._unconfirmed = self._unconfirmed._replace(report=owned)
             elif epoch == self.epoch:
                 self._unconfirmed = None
         if owned is not None and epoch == self.epoch and not self._is_acknowledged:
@@ -108,9 +118,8 @@ class Reconciliation:
         if any(each[0] in awaited for each in to_take) or any(each[0] in existing for each in to_release):
             return
         if skipped := frozenset(each for each in to_take if each[0] in existing):
-            earlier = self._unconfirmed.partitions if self._unconfirmed else frozenset()
             report = self._unconfirmed.report if self._unconfirmed else self._reported
-            self._unconfirmed = _Unconfirmed(skipped | earlier, report, now_s)
+            self._unconfirmed = _Unconfirmed(skipped | self.unconfirmed, report, now_s)
         # Revoking partitions that the client never took may cause no report, so one may have to be requested.
         self._reported, self._is_acknowledged = self.partitions, True
         self._report_due_s = now_s + REPORT_REQUEST_INTERVAL_S if to_take else None
@@ -158,3 +167,9 @@ class Reconciliation:
         if self._blocking_since_s is None:
             self._blocking_since_s = now_s
         return (now_s - self._blocking_since_s) * 1_000 > member.about.max_processing_ms
+
+
+def stored_unconfirmed(member: Member) -> frozenset[Partition]:
+    """Return the partitions that, according to the member's record, its client may still be taking."""
+    topics = member.about.unconfirmed
+    return frozenset((topic.topic_id, number) for topic in topics for number in topic.partitions)

@@ -176,6 +176,51 @@ async def test_a_client_that_is_slow_to_take_unsubscribed_partitions_remains_the
     assert (await first.acknowledge(), await second.send(), second.partitions) == (0, 0, [0, 1])
 
 
+async def change_host(world, *members):
+    world.brokers[1].cut_power()
+    await world.start_broker(1)
+    await asyncio.sleep(10)
+    client = await connect(world)
+    for each in members:
+        each.client = client
+
+
+@simulated
+async def test_a_slow_client_remains_the_only_owner_of_unsubscribed_partitions_on_a_new_host(world, client):
+    first, second = await unsubscribe_before_reporting(client, [])
+    (topic,) = (await describe(client)).members[1].target_assignment.topic_partitions
+    await change_host(world, first, second)
+    taken = [wire.TopicIdPartitions(topic_id=topic.topic_id, partitions=[0, 1])]
+    for report in ([], [], taken):  # during the client's callback, and after it
+        assert (await first.send(topic_partitions=report), await second.acknowledge()) == (0, 0)
+        assert second.partitions == []
+    assert (await first.acknowledge(), await second.send(), second.partitions) == (0, 0, [0, 1])
+
+
+@simulated
+async def test_a_new_host_moves_partitions_that_a_client_never_took_after_its_rebalance_timeout(
+    world, client
+):
+    first, second = await unsubscribe_before_reporting(client, [])
+    await change_host(world, first, second)
+    assert (await first.acknowledge(), await second.acknowledge(), second.partitions) == (0, 0, [])
+    await asyncio.sleep(31)
+    assert (await first.send(), await second.send(), second.partitions) == (0, 0, [0, 1])
+
+
+def test_below_feature_level_9_the_next_assignment_waits_for_unsubscribed_partitions(monkeypatch):
+    @simulated
+    async def story(_world, client):
+        first, second = await unsubscribe_before_reporting(client, [])
+        assert (first.partitions, await second.send(), second.partitions) == ([0, 1], 0, [])
+        await asyncio.sleep(20)
+        assert await first.send() == ErrorCode.FENCED_MEMBER_EPOCH
+        assert (await second.send(), second.partitions) == (0, [0, 1])
+
+    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 8)
+    story()
+
+
 @simulated
 async def test_an_instance_id_passes_to_a_successor_only_after_its_holder_has_left(_world, client):
     first = await RawConsumer(client, GROUP, "a", instance_id="worker").start()
@@ -194,10 +239,7 @@ async def test_an_instance_id_passes_to_a_successor_only_after_its_holder_has_le
 async def test_a_new_host_keeps_members_and_does_not_give_away_an_instance_id(world, client):
     member = await RawConsumer(client, GROUP, "a", instance_id="worker").start()
     before = member.epoch, member.partitions
-    world.brokers[1].cut_power()
-    await world.start_broker(1)
-    await asyncio.sleep(10)
-    member.client = await connect(world)
+    await change_host(world, member)
     successor = RawConsumer(member.client, GROUP, "b", instance_id="worker")
     assert await successor.join() == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     assert (await member.send(), (member.epoch, member.partitions)) == (0, before)
@@ -235,10 +277,7 @@ async def test_sdk_consumers_may_be_in_the_group_and_classic_members_may_not(wor
 async def test_a_new_host_does_not_revoke_a_partition_that_the_client_may_still_be_taking(world, client):
     first, second = RawConsumer(client, GROUP, "a"), RawConsumer(client, GROUP, "b")
     assert (await first.join(), await second.join(), first.partitions) == (0, 0, [0, 1])
-    world.brokers[1].cut_power()
-    await world.start_broker(1)
-    await asyncio.sleep(10)
-    first.client = second.client = await connect(world)
+    await change_host(world, first, second)
     for _ in range(3):  # The first client is still in its callback, so it reports what it had before.
         assert (await first.send(topic_partitions=[]), await second.acknowledge()) == (0, 0)
         assert (first.partitions, second.partitions) == ([0, 1], [])
@@ -252,10 +291,7 @@ async def test_a_new_host_lets_a_successor_replace_a_static_member_that_has_left
     member = await RawConsumer(client, GROUP, "a", instance_id="worker").start()
     epoch = member.epoch
     assert await member.send(member_epoch=-2) == 0
-    world.brokers[1].cut_power()
-    await world.start_broker(1)
-    await asyncio.sleep(10)
-    member.client = await connect(world)
+    await change_host(world, member)
     successor = RawConsumer(member.client, GROUP, "b", instance_id="worker")
     assert await member.send(member_epoch=epoch) == ErrorCode.FENCED_MEMBER_EPOCH
     assert (await successor.join(), successor.epoch, successor.partitions) == (0, epoch, [0, 1])
