@@ -40,7 +40,6 @@ from streamkeep_common.authorization.terms import (
     WRITE,
 )
 from streamkeep_common.errors import (
-    ConcurrentTransactionsError,
     FencedMemberEpochError,
     GroupLoadingError,
     GroupNotEmptyError,
@@ -64,6 +63,7 @@ from streamkeep_proto.v1.groups_pb2 import (
 )
 from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest
 
+_RETRIES_LOADING_SINCE: Final = 2
 _ABORTABLE_SINCE: Final = 4
 _TRANSACTIONS_V2_SINCE: Final = 5
 
@@ -333,11 +333,15 @@ def _fail_all(offsets: Sequence[TopicOffsets], code: ErrorCode) -> dict[Partitio
 def _staging_error(error: StreamkeepError, version: int) -> ErrorCode:
     if isinstance(error, InvalidTransactionStateError) and version >= _ABORTABLE_SINCE:
         return ErrorCode.TRANSACTION_ABORTABLE
-    if isinstance(error, ConcurrentTransactionsError):  # Not every client retries that code in this request.
-        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     if isinstance(error, UnknownGroupError):
         return ErrorCode.ILLEGAL_GENERATION
-    return transaction_error(error)
+    code = transaction_error(error)
+    # Not every client retries CONCURRENT_TRANSACTIONS in this request, and the oldest retry neither code.
+    if code in (ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS):
+        if version < _RETRIES_LOADING_SINCE:
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
+        return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    return code
 
 
 def _commit_error(error: StreamkeepError, version: int) -> ErrorCode:

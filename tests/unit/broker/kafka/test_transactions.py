@@ -240,6 +240,18 @@ def test_pending_offsets_are_merged_and_make_other_committers_wait(protocol):
     run(story)
 
 
+def test_a_client_that_cannot_retry_a_loading_error_gets_another_error_for_pending_offsets():
+    async def story(world):
+        first, second = await RawProducer(world, 1).start(), await RawProducer(world, 1, "other").start()
+        assert not await first.commit_offset(1) and not await second.send(second.session.add_offsets("g"))
+        request = second.session.commit_offset("g", T0, 2)
+
+        assert await second.send(request._replace(version=1)) == ErrorCode.COORDINATOR_NOT_AVAILABLE
+        assert await second.send(request._replace(version=2)) == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+
+    run(story)
+
+
 def test_a_member_is_checked_in_any_state_of_its_group_and_its_departure_aborts_nothing():
     async def story(world):
         await open_group(world)
