@@ -191,6 +191,19 @@ def test_another_process_commits_a_v2_transaction_with_a_v1_request_any_number_o
     run(story)
 
 
+def test_an_empty_v2_commit_after_a_committed_transaction_changes_nothing():
+    async def story(world):
+        producer = await RawProducer(world, 2).start()
+        assert not await producer.write(0, b"a") and not await producer.end()
+        before = producer.session
+
+        assert not await producer.end() and producer.session == before
+        assert not await producer.write(0, b"b") and not await producer.end()
+        assert await visible(world) == [b"a", b"b"]
+
+    run(story)
+
+
 def test_no_partition_is_added_if_one_is_unknown_or_internal():
     async def story(world):
         producer = await RawProducer(world, 1).start()
