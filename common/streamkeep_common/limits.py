@@ -58,7 +58,7 @@ MAX_SETTING_TEXT = 4_096
 # --- groups ---
 
 MAX_GROUP_NAME = 249
-"""The maximum length of a group name, instance id or program name, in characters."""
+"""The maximum length of a group name, group instance id or client id, in characters."""
 
 MAX_MEMBER_ID = 64
 """The maximum length of a group member id, in characters."""

@@ -25,10 +25,11 @@ LOCAL_SETTINGS: Final = frozenset(
 """The topic settings that are not copied to a mirror, as they depend on a cluster's own brokers and disks."""
 
 OWN_PRODUCER_IDS: Final = range(1 << 38, 1 << 39)
-"""A cluster's producer ids continue at a point in this range once the cluster has a mirror topic.
+"""The range to which a cluster's next producer id jumps once the cluster has a mirror topic.
 
-Otherwise it would issue the same ids as its source. Kafka producers keep their ids when their bootstrap
-address leads to another cluster, and two producers with one id would lose batches as each other's duplicates.
+Without the jump, the cluster would issue the same ids as the source cluster. A Kafka producer that fails over
+from the source keeps its id, so two producers could share one, and their batches would be dropped as
+duplicates.
 """
 
 

@@ -107,9 +107,13 @@ def check_ranges(ranges: OffsetRanges) -> int:
     Raises InvalidRequestError if they are invalid.
     """
     if not len(ranges.partitions) == len(ranges.starts) == len(ranges.lengths):
-        raise InvalidRequestError("the columns of offset ranges must have the same length")
+        raise InvalidRequestError(
+            "the request's offset ranges must have equal numbers of partitions, starts and lengths"
+        )
     if len(ranges.lengths) > MAX_HELD or (count := sum(ranges.lengths)) > MAX_HELD:
-        raise InvalidRequestError(f"offset ranges may cover at most {MAX_HELD} offsets")
+        raise InvalidRequestError(
+            f"the offset ranges in a queue request may cover at most {MAX_HELD} offsets"
+        )
     if 0 in ranges.lengths:
         raise InvalidRequestError("an offset range must not be empty")
     return count

@@ -2,8 +2,8 @@
 
 Before opening a record stream, the client asks the broker for its record port, which accepts direct
 connections. If no connection can be made (because of a firewall, address translation or an older broker), the
-stream falls back to gRPC, which only costs more CPU on both sides. "Plain" means without gRPC: both
-transports use the listener's TLS.
+stream falls back to gRPC, which only costs more CPU on both sides. Direct connections use the same TLS
+settings as gRPC.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ are included because they can carry thousands of commits and heartbeats a second
 
 FIND_TIMEOUT_S: Final = 3.0
 AVOIDED_S: Final = 60.0
-"""How long streams to a broker use gRPC after a connection to its record port has failed."""
+"""How long a client uses gRPC for a broker's records after a direct TCP connection to it has failed."""
 
 _logger = get_logger(__name__)
 
@@ -69,10 +69,11 @@ class RecordPort(NamedTuple):
 
 
 class RecordNetwork:
-    """A `seams.Network` that sends record streams over direct TCP connections, and all else over gRPC.
+    """A network that uses direct TCP for `streams` (those that carry records), and gRPC for all else.
 
-    If the `grpc` network uses TLS, `tls` must be given too, for the direct connections. `record_ports` maps a
-    listener's address to its port for direct connections. A listener that is not in it uses any free port.
+    If the `grpc` network uses TLS, `tls` must be given too, for the direct connections. On a server, each
+    gRPC listener gets a second port for direct connections. `record_ports` gives that port by listener
+    address; the default is any free port.
     """
 
     def __init__(
@@ -138,7 +139,12 @@ class RecordNetwork:
 
         This is called when the broker is up, but its port for direct TCP connections is unreachable.
         """
-        _logger.info("cannot connect to the record port of broker %s: its records travel over gRPC", address)
+        _logger.info(
+            "cannot connect to the record port of broker %s: its records travel over gRPC, which uses more "
+            "CPU. To use direct TCP connections, make the port in the broker's record_port setting "
+            "reachable",
+            address,
+        )
         self._avoided_until_s[address] = asyncio.get_running_loop().time() + AVOIDED_S
 
     async def find(self, address: str) -> Endpoint:

@@ -87,7 +87,7 @@ def decode(text: str) -> list[ProcessRecord]:
 def _record(fields: dict[str, Any]) -> ProcessRecord:
     record = ProcessRecord(**fields)
     if not all(isinstance(number, int) for number in (record.id, record.pid, record.start_ticks)):
-        raise ClusterFileError(f"{record} has an invalid number")
+        raise ClusterFileError(f"the id, pid and start_ticks of {record} must be integers")
     if not all(isinstance(argument, str) for argument in record.arguments):
         raise ClusterFileError(f"{record} has an argument that is not a string")
     return record

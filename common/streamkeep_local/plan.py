@@ -164,9 +164,9 @@ def first_port(known_ports: Mapping[str, int]) -> int:
 def default_kafka_ports(plan: ClusterPlan, known_ports: Mapping[str, int]) -> list[int | None]:
     """Return the brokers' Kafka ports for a cluster that is started without any port option.
 
-    The cluster keeps the Kafka ports that it last used. Otherwise, only a cluster that runs on Streamkeep's
-    default ports gets Kafka's default port 9092, so that several clusters on one machine do not compete for
-    it.
+    A cluster that has had Kafka ports keeps them. One that has not gets ports from 9092 up only if it runs on
+    Streamkeep's default ports, so that several clusters on one machine do not compete for 9092. Any other
+    cluster gets the ports already in `plan`.
     """
     if plan.brokers[0].kafka_name in known_ports:
         return [known_ports.get(broker.kafka_name, 0) for broker in plan.brokers]
@@ -184,5 +184,8 @@ def coordinator_count(asked: int | None, present: Sequence[int]) -> int:
     if asked is None:
         return there or DEFAULT_COORDINATORS
     if 2 * asked <= there:
-        raise ValueError(f"{asked} of the {there} existing coordinators cannot form a quorum")
+        raise ValueError(
+            f"{asked} of the {there} existing coordinators cannot form a quorum: start at least "
+            f"{there // 2 + 1}"
+        )
     return asked

@@ -63,7 +63,9 @@ def issue_certificates(data_dir: Path) -> None:
 
         authority = Authority(folder)
     except ImportError:
-        raise LocalClusterError("a secured cluster needs Streamkeep's extra `server`") from None
+        raise LocalClusterError(
+            "a secured cluster needs optional dependencies: pip install '/path/to/streamkeep[server]'"
+        ) from None
     except ValueError:
         raise LocalClusterError(
             f"the CA in {folder} is damaged: empty that directory to create a new one"

@@ -89,7 +89,7 @@ def _attempt(work: Callable[[], T]) -> Callable[[], T]:
     try:
         result = work()
     except StopIteration as error:
-        return _raiser(RuntimeError(f"work raised {error!r}"))
+        return _raiser(RuntimeError(f"a function on a worker thread raised {error!r}"))
     except Exception as error:
         return _raiser(error)
     return lambda: result

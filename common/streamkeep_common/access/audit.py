@@ -26,8 +26,10 @@ REFUSALS_PER_S = 20
 Further denials are only counted, so that a client cannot flood the audit log.
 """
 MAX_ANONYMOUS_HOSTS = 20
-"""Once this many sources have been denied in one second, all further anonymous hosts share one limit on
-logged denials.
+"""Limits how many anonymous hosts get their own allowance of logged denials.
+
+Once this many callers (pairs of principal and host) have been denied in one second, all further anonymous
+hosts share a single allowance.
 """
 
 MAX_TEXT = 1_000

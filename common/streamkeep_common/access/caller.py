@@ -18,8 +18,8 @@ Refusal = StreamkeepError | None
 class Policy:
     """Provides the authorizer for a server's current ACLs.
 
-    No ACL is applied until `is_loaded` returns true. Before then, the server's metadata (`image`) may be
-    stale and still contain ACLs that have been removed.
+    Until `is_loaded` returns true, the authorizer has no ACLs, so it allows only `super_users`. The reason is
+    that the server's metadata (`image`) may still contain ACLs that have since been removed.
     """
 
     def __init__(

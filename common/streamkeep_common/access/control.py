@@ -1,4 +1,4 @@
-"""One server's access control. It wraps the services, so that both transports get the same checks."""
+"""One server's access control. It wraps the services, so gRPC and direct TCP calls get the same checks."""
 
 from __future__ import annotations
 

@@ -30,9 +30,10 @@ COMMIT_BYTES = "commit_bytes_per_s"
 separately. Otherwise a client's throttled producers could delay its commits until its consumers time out."""
 
 _EXCESS_TURNS_PER_S = 1
-"""The requests per second shared by all of a client's streams that exceed its connection quota.
+"""The request rate for a client's streams beyond its connection quota: this many a second, in total.
 
-They are slowed rather than stopped, because a program that needs two streams could otherwise deadlock.
+Such streams are slowed rather than stopped, because a program that needs two streams could otherwise
+deadlock.
 """
 
 

@@ -61,7 +61,10 @@ def check_principal(principal: str) -> None:
         )
     _check_text("the principal's name", principal.removeprefix(USER_PREFIX), MAX_PRINCIPAL)
     if principal != ANY_PRINCIPAL and principal.endswith(WILDCARD):
-        raise ValueError(f"{principal!r} is not a pattern: only '{ANY_PRINCIPAL}' matches several principals")
+        raise ValueError(
+            f"the principal {principal!r} must not end with a wildcard: name one principal, or use "
+            f"'{ANY_PRINCIPAL}' for all"
+        )
 
 
 def check_quota_entity(principal: str, client_id: str) -> None:

@@ -175,8 +175,9 @@ class Search(Generic[T]):
     def _ask_next(self, now_s: float) -> list[T]:
         """Send the request to the next coordinator, unless a recent attempt may still get a prompt response.
 
-        If every coordinator has been tried and one gave a last-resort response (`is_fallback`), return that
-        response as a one-item list. Otherwise return an empty list.
+        Normally returns an empty list, meaning that the search goes on. Once every coordinator has been
+        tried, it may instead return a list of one response, which was set aside earlier in the hope of a
+        better one.
         """
         while not self._is_waiting(now_s):
             address = self._round.next()
@@ -213,10 +214,10 @@ class Search(Generic[T]):
         return []
 
     def _begin(self, address: str) -> None:
-        """Send the request to the coordinator at this address.
+        """Send the request to the coordinator at this address, in a background task.
 
-        If this coordinator's previous request failed, the next coordinator is tried without waiting for this
-        one.
+        The attempt normally gets a head start of HEDGE_DELAY_S before another coordinator is asked too. It
+        gets none if the previous request to this address failed.
         """
         delay_s = 0.0 if self._addresses.has_failed(address) else HEDGE_DELAY_S
         task = start_task(self._ask(address))

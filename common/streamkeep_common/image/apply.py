@@ -172,7 +172,10 @@ def _broker_removed(edit: ImageEdit, record: BrokerRemovedRecord) -> None:
 def _partition(edit: ImageEdit, record: PartitionRecord) -> None:
     draft = edit.draft(record.topic_id)
     if record.partition != len(draft.partitions):
-        raise InvalidEditError(f"{draft.name} has {len(draft.partitions)} partitions, not {record.partition}")
+        raise InvalidEditError(
+            f"{draft.name} has {len(draft.partitions)} partitions, so the next one to add must be number "
+            f"{len(draft.partitions)}, not {record.partition}"
+        )
     draft.put(_image(draft, record))
 
 
@@ -186,7 +189,9 @@ def _partition_placement(edit: ImageEdit, record: PartitionPlacementRecord) -> N
     after = _image(draft, record.partition)
     before = _follows(draft, after.partition, after.leader_epoch, after.partition_epoch)
     if after.leader_epoch == before.leader_epoch and not set(before.replicas) <= set(after.replicas):
-        raise InvalidEditError(f"{draft.name}-{after.partition} loses a replica without a new leader epoch")
+        raise InvalidEditError(
+            f"cannot remove a replica from {draft.name}-{after.partition} without increasing its leader epoch"
+        )
     draft.put(after)
 
 

@@ -14,9 +14,9 @@ from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.metadata_pb2 import DESCRIPTOR, MetadataRecord
 
 MIN_FEATURE_LEVEL = 3
-"""The lowest feature level that this version supports.
+"""The lowest feature level at which this version can run a cluster.
 
-A metadata log may start at a lower level, provided that the level was raised later.
+Only the cluster's current level counts: old records in the metadata log may name lower levels.
 """
 MAX_FEATURE_LEVEL = 10
 

@@ -78,9 +78,9 @@ class PartitionImage(NamedTuple):
     def is_at_target(self) -> bool:
         """Whether the partition's reassignment can complete with the current in-sync replicas (ISR).
 
-        It can if all target replicas are in the ISR. It also can if three conditions hold: the ISR is not
-        empty, the ISR contains every replica being added, and every replica that may have all acknowledged
-        records (`holders`) is a target replica.
+        It can if all target replicas are in the ISR. It also can if the ISR is not empty, contains every
+        replica being added, and completing would remove no replica that is in the ISR, the ELR (KIP-966) or,
+        when both are empty, was last in them.
         """
         isr, target = set(self.isr), set(self.target_replicas)
         if isr.issuperset(target):

@@ -18,9 +18,10 @@ from streamkeep_common.image.persistent_map import MapEdit, PersistentMap
 K = TypeVar("K", bound=Hashable)
 
 HOSTED_SHARDS = 16
-"""The initial shard count of each broker's map of topics.
+"""The initial number of dicts (shards) that store the map of the topics that one broker hosts.
 
-It is small to save memory: the maps of 1,000 brokers with 600 replicas each take 30 MiB.
+An edit copies only the shards that it changes. The number is small to save memory: the maps of 1,000 brokers
+with 600 replicas each take 30 MiB.
 """
 
 

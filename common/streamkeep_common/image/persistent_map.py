@@ -66,7 +66,11 @@ class PersistentMap(Mapping[K, V]):
 
 
 class MapEdit(Mapping[K, V]):
-    """A map being edited. Reads reflect the changes, and a shard is copied on its first change."""
+    """An editable copy of a PersistentMap. Reads reflect the changes, and the original stays unchanged.
+
+    The entries are spread over several dicts (shards). Each is shared with the original until its first
+    change.
+    """
 
     __slots__ = ("_base", "_length", "_owned", "_shards")
 

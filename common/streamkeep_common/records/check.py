@@ -61,12 +61,17 @@ def check_produced_batch(batch: RecordBatch, payload: bytes, *, settings: TopicS
     codec = codec_of(batch.attributes)
     _check_claims(batch)
     if records_crc(produced_values(batch), payload) != batch.records_crc32c:
-        raise CorruptBatchError("records_crc32c is not the CRC-32C of fields 6 to 13 and the records")
+        raise CorruptBatchError(
+            "records_crc32c is not the CRC-32C of the batch's header (RecordBatch fields 6 to 13) and records"
+        )
     _check_size(FRAME_HEADER_BYTES + len(payload), settings)
     check_codec_frame(codec, payload)
     records = open_records(codec, payload, batch.record_count, max_bytes=MAX_RECORDS_BYTES)
     if records.offset_deltas:
-        raise InvalidBatchError("a produced batch must not have offset deltas")
+        raise InvalidBatchError(
+            "a producer must leave Records.offset_deltas empty: only compaction sets it, to record offset "
+            "gaps"
+        )
     if records.marker:
         raise InvalidBatchError("a produced batch must not have a transaction marker")
     if settings.compacts:

@@ -87,5 +87,6 @@ def _zstd_end(data: bytes) -> int:
 
 def _unreadable(codec: Codec, reason: str) -> InvalidBatchError:
     return InvalidBatchError(
-        f"the {codec.name.lower()} records cannot be decompressed by every reader: {reason}"
+        f"the {codec.name.lower()} records are rejected because they cannot be decompressed by some client "
+        f"libraries: {reason}"
     )

@@ -72,7 +72,7 @@ def decode_batch(
 def _take_headers(
     entries: Sequence[RecordHeaders], *, null_headers: bool
 ) -> dict[int, list[tuple[str, bytes]]]:
-    """Return the record headers of a batch, keyed by record index. This may clear `index` in `entries`.
+    """Return the record headers of a batch, keyed by record index. `entries` may be modified.
 
     Adjacent records, such as the rows of a database transaction, often have equal headers. Those are decoded
     only once, because comparing two entries is much cheaper than decoding one.
@@ -83,7 +83,7 @@ def _take_headers(
     headers, previous = {}, b""
     pairs: list[tuple[str, bytes]] = []
     for entry in entries:
-        index, entry.index = entry.index, 0
+        index, entry.index = entry.index, 0  # cleared so that equal headers serialize to equal bytes
         if (serialized := entry.SerializeToString()) != previous:
             previous, pairs = serialized, _pairs(entry, null_headers=null_headers)
         headers[index] = pairs.copy()

@@ -202,7 +202,10 @@ def _verify_header(header: FrameHeader) -> None:
         raise CorruptBatchError("the frame header does not match its checksum")
     layout = header.leader_flags & LAYOUT_MASK
     if layout != LAYOUT_VERSION:
-        raise UnsupportedFeatureError(f"the batch at offset {header.base_offset} has layout version {layout}")
+        raise UnsupportedFeatureError(
+            f"the batch at offset {header.base_offset} has layout version {layout}, which this version of "
+            "Streamkeep cannot read"
+        )
 
 
 def _pack(stamped: StampedValues, produced: ProducedValues, records_crc32c: int, records_bytes: int) -> bytes:
@@ -242,7 +245,9 @@ def _to_padded_varint(value: int) -> int:
 
 def _from_padded_varint(spread: int) -> int:
     if spread & 0x8080_8080 != 0x80_8080:
-        raise CorruptBatchError("a length in the frame header is not padded to four bytes")
+        raise CorruptBatchError(
+            "a length in the frame header is invalid: it must be encoded as a varint of exactly four bytes"
+        )
     low = (spread & 0x7F) | (spread & 0x7F00) >> 1
     high = (spread & 0x7F_0000) >> 2 | (spread & 0x7F00_0000) >> 3
     return low | high

@@ -17,7 +17,10 @@ from streamkeep_common.records.codecs import Codec, decompress
 from streamkeep_proto.v1.records_pb2 import RecordHeaders, Records
 
 WALKED_ABOVE_BYTES = 2 * MIB
-"""Payloads above this size are scanned before they are parsed. Smaller ones parse into at most 70 MiB."""
+"""Payloads above this size have their protobuf fields counted before parsing, to bound memory use.
+
+A smaller payload needs no such check: even a malicious one takes at most 70 MiB once parsed.
+"""
 
 _VARINT, _FIXED64, _LENGTH_DELIMITED, _FIXED32 = 0, 1, 2, 5
 _FIXED_BYTES = {_FIXED64: 8, _FIXED32: 4}
@@ -82,7 +85,9 @@ def _check_nulls(nulls: Sequence[int], column: Sequence[bytes], name: str) -> No
     _check_rising(nulls, len(column), f"null {name}")
     for index in nulls:
         if column[index]:
-            raise InvalidBatchError(f"{name} {index} is marked as null but is not empty")
+            raise InvalidBatchError(
+                f"{name} {index} is listed as null in the batch, so it must be empty, but it contains data"
+            )
 
 
 def _check_headers(headers: Sequence[RecordHeaders], record_count: int) -> None:
@@ -144,10 +149,10 @@ def _walk(data: bytes | memoryview, record_count: int) -> None:
 
 
 def _count_fields(data: bytes | memoryview, position: int, end: int, enough: int) -> tuple[int, int]:
-    """Count the protobuf fields in one record's serialized headers, stopping once there are more than
-    `enough`.
+    """Measure one record's serialized headers, `data[position:end]`, without parsing them.
 
-    Return that count, and the size in bytes of the packed repeated fields among them.
+    Returns the number of protobuf fields, and the size in bytes of the list that says which header values are
+    null. Counting stops early once the number of fields exceeds `enough`.
     """
     count = packed_bytes = 0
     while position < end and count <= enough:

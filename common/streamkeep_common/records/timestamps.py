@@ -12,7 +12,7 @@ from collections.abc import Sequence
 class Timestamps:
     """The timestamps of a batch's records, in ms since 1970-01-01 UTC.
 
-    A timestamp applies to all following records until another one is set.
+    They are run-length encoded: consecutive records with the same timestamp can share one entry.
     """
 
     __slots__ = ("_firsts", "_times_ms")

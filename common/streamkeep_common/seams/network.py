@@ -129,8 +129,9 @@ class Connection(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class CallInfo:
-    """What a server knows about the caller of an RPC. Authentication sets `principal` and the later
-    fields.
+    """What a server knows about the caller of an RPC.
+
+    Authentication sets `principal`, `mechanism`, `is_broker` and `is_coordinator`.
     """
 
     peer: str
@@ -148,7 +149,7 @@ class CallInfo:
 
     @property
     def host(self) -> str:
-        """The caller's IP address, in the same format for both transports."""
+        """The caller's IP address, in the same format for gRPC and direct TCP connections."""
         host = (self.peer.rpartition(":")[0] or self.peer).removeprefix("ipv4:").removeprefix("ipv6:")
         return host.removeprefix("%5B").removesuffix("%5D").strip("[]").removeprefix("::ffff:")
 

@@ -23,7 +23,10 @@ TICK_S = 0.1
 """How often a `RunningClock` checks that the event loop is running."""
 
 JITTER_S = 0.025
-"""How late a tick may be before the delay is treated as a stall and left out of the running time."""
+"""How late this module's periodic timer may fire before the process is considered to have stalled.
+
+Time spent stalled does not count toward the timeouts that declare a peer dead.
+"""
 
 STEPS = 5
 """A `RunningTimer` waits in this many steps, so one stall uses up at most a fifth of its delay."""

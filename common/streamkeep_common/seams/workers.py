@@ -25,7 +25,7 @@ class Worker(Protocol):
 
 
 class Workers(Protocol):
-    """Starts workers."""
+    """A factory for workers, each of which runs blocking functions outside the event loop."""
 
     def start(self, name: str) -> Worker:
         """Start a worker. `name` appears in thread listings."""

@@ -9,7 +9,7 @@ from streamkeep_common.seams import CallInfo
 
 
 class Accounts(Protocol):
-    """The cluster's users, and the audit log."""
+    """What authentication needs from its server: looking up users, and writing to the audit log."""
 
     @property
     def is_loaded(self) -> bool:

@@ -57,7 +57,7 @@ class AuthenticatingChannel:
         self._login = login
         self._headers: Headers | None = None
         self._accepted = ""
-        """The last `authorization` header that the server accepted. Open streams may still depend on it."""
+        """The last `authorization` header that the server accepted. Renewal is timed by its expiry."""
         self._timer = RenewalTimer(self._remaining_s, self._renew)
         self._logging_in = asyncio.Lock()
         self._failure: RpcError | None = None

@@ -67,7 +67,10 @@ class Token:
             raise ValueError("give either a token or a token file")
 
     async def read(self) -> str:
-        """Return the current token. Raises ValueError if it is unusable, and whatever the function raises."""
+        """Return the current token, from the fixed string, the file or the application's callback.
+
+        Raises ValueError if the token is unusable. Exceptions from the callback propagate.
+        """
         if not callable(self.token):
             return _checked_token(self.token or read_secret(self.file, "token"))
         found = await _call_without_blocking(self.token)

@@ -26,9 +26,10 @@ FETCH_TIMEOUT_S: Final = 3.0
 MIN_INTERVAL_S: Final = 1.0
 """The minimum interval between loads, however many tokens name unknown keys."""
 OVERDUE_S: Final = 5.0
-"""How overdue a refresh of the provider's keys must be before calls wait for it.
+"""How overdue a refresh of the OIDC provider's signing keys must be before token checks wait for it.
 
-A refresh becomes that late only on a server that has received no tokens for a while.
+Refreshes are triggered by incoming tokens and normally run in the background, so a refresh is this late only
+on a server that has received no tokens for a while.
 """
 MAX_BYTES: Final = MIB
 
@@ -153,7 +154,7 @@ def _discover(settings: SecuritySettings) -> str:
     """
     document = json.loads(_fetch(settings.oidc_issuer.rstrip("/") + DISCOVERY_PATH, settings))
     if not isinstance(document, dict):
-        raise ValueError("its discovery document is not a JSON object")
+        raise ValueError("the OIDC provider's discovery document is not a JSON object")
     issuer, url = document.get("issuer"), document.get("jwks_uri")
     if issuer != settings.oidc_issuer:
         raise ValueError(
@@ -186,10 +187,10 @@ def _parse(data: bytes) -> list[Key]:
     document = json.loads(data)
     entries = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(entries, list):
-        raise ValueError("it is not a JSON Web Key Set")
+        raise ValueError("the document is not a JSON Web Key Set: it has no list named 'keys'")
     keys = [key for entry in entries if (key := _key_of(entry)) is not None]
     if not keys:
-        raise ValueError("it has no usable public key for signatures")
+        raise ValueError("the JSON Web Key Set has no usable public key for signatures")
     return keys
 
 

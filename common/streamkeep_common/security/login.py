@@ -33,7 +33,7 @@ class Login(Protocol):
     """
 
     async def __call__(self, channel: Channel) -> str:
-        """Log in, and return the header."""
+        """Log in, and return the value of the `authorization` header to send with later calls."""
         ...
 
     async def renew(self, channel: Channel, header: str) -> str:
@@ -44,9 +44,10 @@ class Login(Protocol):
         ...
 
     def remaining_s(self, header: str) -> float:
-        """Return the seconds until `header` expires.
+        """Return the seconds until the credentials in `header` (an `authorization` header) expire.
 
-        The result is infinite if the expiry is unknown or the header cannot be renewed.
+        The result is infinite if there is no renewal to schedule: the expiry is unknown, or the credentials
+        cannot be renewed.
         """
         ...
 
@@ -124,7 +125,7 @@ class _TokenLogin:
         self._stale_since_s: float | None = None
         self._source = source
         self._accepted = ""
-        """The last token that a server accepted. A newer token replaces it only once it is accepted too."""
+        """The last token that a server accepted. It is kept until a server accepts a newer token."""
 
     async def __call__(self, channel: Channel) -> str:
         try:
@@ -168,10 +169,10 @@ class _TokenLogin:
         return header
 
     def _awaits_successor(self) -> bool:
-        """Return whether to keep retrying rejected logins, because the application's next token may be late.
+        """Return whether to retry a rejected login in case the application soon supplies a new token.
 
-        This is true for LATE_TOKEN_S after the last token that a server accepted is first seen to have
-        expired.
+        This applies when the last accepted token has expired, and lasts for LATE_TOKEN_S from when the expiry
+        is first noticed.
         """
         if not self._accepted or self._source.remaining_s(self._accepted) > 0:
             return False

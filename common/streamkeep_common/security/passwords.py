@@ -96,7 +96,7 @@ class Passwords:
         """
         match = _SESSION.fullmatch(session)
         if match is None:
-            raise RefusedError("the session is malformed")
+            raise RefusedError("the session token is malformed: log in again")
         expires_ms, user = int(match[1]), unquote(match[2])
         verifier = self._accounts.verifier(user)
         if verifier is None or not hmac.compare_digest(session, self._session(user, verifier, expires_ms)):

@@ -37,7 +37,10 @@ class Revocations:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._streams: dict[str, set[_Watched]] = {}
-        """The open streams by their channel's renewal id, which is empty for clients that send none."""
+        """The open streams, grouped by the id that the client's channel sends with its calls ("" if none).
+
+        When a client renews its credentials, this id identifies the streams to which they apply.
+        """
         self._timer: asyncio.TimerHandle | None = None
 
     async def run(self, handler: Awaitable[T], identity: Identity, renewal_id: str) -> T:

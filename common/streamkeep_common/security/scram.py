@@ -55,7 +55,7 @@ def library() -> ModuleType:
 def make_verifier(password: str) -> ScramVerifier:
     """Create a password's SCRAM-SHA-256 and SCRAM-SHA-512 verifiers.
 
-    Raises ValueError if SCRAM cannot use it.
+    Raises ValueError if the password is not valid for SCRAM.
     """
     return _derive(MECHANISM, password)._replace(sha512=_derive(SHA_512, password))
 

@@ -111,10 +111,12 @@ class _Channel:
         self._all: list[_Dialed] = []
         self._active = self._dial()
         self._presented = self._active.loaded
-        """The TLS files whose client certificate was last presented to the server for the open streams."""
+        """The TLS files with the client certificate that the server associates with open streams."""
         self._headers = Headers()
-        """The headers for the call that presents a renewed certificate to the server. They are those of the
-        latest call with credentials or, if no call had any, those of the latest call.
+        """The headers for the WhoAmI call that this channel makes to show the server a renewed certificate.
+
+        That call must authenticate like any other, so these are copied from the latest call with credentials
+        or, if no call had any, from the latest call.
         """
         self._timer = RenewalTimer(self._remaining_s, self._present_new_files, longest_wait_s=CHECK_FILES_S)
         self._is_closed = False
@@ -151,9 +153,10 @@ class _Channel:
         return self._all[-1]
 
     def _marked(self, headers: Headers) -> Headers:
-        """Add this channel's renewal id to a call's headers, and start watching for new TLS files.
+        """Add this channel's id (`renewal_id`) to a call's headers, and start watching for new TLS files.
 
-        The id lets the server apply a renewed certificate to streams that were opened with the previous one.
+        When a later call with the same id presents a renewed certificate, the server knows which open streams
+        may continue past the old certificate's expiry.
         """
         self._timer.start()
         marked = replace(headers, renewal_id=self._renewal_id)
@@ -171,10 +174,10 @@ class _Channel:
         return await self._network.explain(self._address, error, used.loaded)
 
     def _remaining_s(self) -> float:
-        """Return the seconds until the client certificate of the open streams expires.
+        """Return the seconds until the client certificate that authenticates the open streams expires.
 
-        This is the certificate that was last presented to the server. If that one has already expired, the
-        certificate of the channel now in use counts instead.
+        If that certificate has already expired, return the seconds left for the certificate that new calls
+        use.
         """
         now_ms = self._network.contexts.clock.now_ms()
         oldest = self._presented if now_ms < self._presented.expires_ms else self._active.loaded

@@ -16,7 +16,7 @@ from streamkeep_common.tasks import start_task
 
 MIN_HEDGE_DELAY_S: Final = 1.0
 MAX_HEDGE_DELAY_S: Final = 10.0
-"""The longest wait for a token request. After that, it is left running and a second one is started."""
+"""The longest that a token request may take before a second request is started alongside it."""
 REQUEST_TIMEOUT_S: Final = 60.0
 FIRST_RETRY_S: Final = 0.1
 LONGEST_RETRY_S: Final = 2.0
@@ -45,8 +45,9 @@ class TokenSource:
         self._clock_error_s = 0.0
         """The estimated seconds by which this machine's clock is ahead of the token provider's clock."""
         self._confirmed_error_s = 0.0
-        """The value of `_clock_error_s` when a server last accepted the latest token. The estimate reverts to
-        this value if a newer token is rejected.
+        """The last estimate of this machine's clock skew from the token provider that proved to work.
+
+        It is saved when a server accepts the latest token, and restored if a server rejects a newer token.
         """
         self._due_s = -math.inf
         self._asking = asyncio.Lock()
@@ -56,7 +57,10 @@ class TokenSource:
         self._retry_s = -math.inf
 
     def remaining_s(self, token: str) -> float:
-        """Return the seconds until the token expires, or infinity if it never does or cannot be replaced."""
+        """Return the seconds until the token expires, or infinity if it has no expiry.
+
+        A token configured as a fixed string also gives infinity, because there is no renewal to schedule.
+        """
         if self._is_fixed:
             return math.inf
         return _lifetime_s(token)[1] - (self._clock.now_ms() / 1_000 - self._clock_error_s)
@@ -124,7 +128,11 @@ class TokenSource:
             return token
         if not done:
             self._start_request()
-        return outcomes[0] if outcomes else TimeoutError("the token function has not returned")
+        return (
+            outcomes[0]
+            if outcomes
+            else TimeoutError("the token callback of the application has not returned in time")
+        )
 
     def _start_request(self) -> None:
         self._requests.add(start_task(self._request(), name="streamkeep-token"))
@@ -174,7 +182,10 @@ class TokenSource:
 
 
 def _lifetime_s(token: str) -> tuple[float, float]:
-    """Return the token's unverified `iat` and `exp` claims, or -inf and inf where they are missing."""
+    """Return the start and end of the token's lifetime, in seconds since 1970.
+
+    These are its `iat` and `exp` claims, unverified. They default to -inf and inf.
+    """
     try:
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         return float(claims.get("iat", -math.inf)), float(claims.get("exp", math.inf))

@@ -92,7 +92,10 @@ class Tokens:
         settings = self._settings
         name = claims[settings.oidc_principal_claim]
         if not isinstance(name, str) or not name:
-            raise RefusedError(f"the token's claim {settings.oidc_principal_claim!r} is not a name")
+            raise RefusedError(
+                f"the token's claim {settings.oidc_principal_claim!r} must be a non-empty string, because "
+                "it names the principal"
+            )
 
         def revocation() -> str:
             is_listed = any(each.public_key == key.public_key for each in self._keys.cached())

@@ -48,7 +48,7 @@ class ListenerView:
         ]
 
     def translate(self, message: Message) -> None:
-        """Replace all server addresses in the message."""
+        """Replace each server address in the message with the one that this listener's clients must use."""
         fields = _fields_with_addresses(message.DESCRIPTOR)
         if fields:
             self._translate(message, fields, self._known_addresses())
@@ -74,7 +74,10 @@ class ListenerView:
                 self._translate(item, inner, addresses)
 
     def _known_addresses(self) -> dict[str, str]:
-        """Map each server's default address to the address of its listener that has this listener's name."""
+        """Map each server's default address to its address for clients of this listener.
+
+        Listeners on different servers are matched by name.
+        """
         image = self._image()
         if image is not self._seen:
             self._seen = image

@@ -99,13 +99,18 @@ async def _serve_secured(
 ) -> Listener:
     """Start a listener that authenticates its callers.
 
-    If the server has a TLS listener, its plaintext listeners are started this way too, so that they reject
-    server-to-server calls.
+    A server with a TLS listener starts its plaintext listeners this way too. They then reject
+    server-to-server calls, which would otherwise be a way to bypass TLS authentication.
     """
     from streamkeep_common.security.secured_listener import SecuredListener  # lazy, to save memory
 
     if settings.name == DEFAULT_LISTENER and settings.admits_any_server:
-        _logger.warning("any client that can reach %s may act as a broker or coordinator", settings.listen)
+        _logger.warning(
+            "any client that can reach %s may act as a broker or coordinator, because anonymous callers "
+            "are not excluded: set broker_principals and coordinator_principals to the servers' own "
+            "principals",
+            settings.listen,
+        )
     listener = SecuredListener(
         settings,
         accounts,

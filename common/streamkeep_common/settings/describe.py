@@ -9,7 +9,7 @@ from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT, DescribedSetting, Set
 
 
 class Origin(NamedTuple):
-    """The source of a value, with the name of the file, environment variable or flag."""
+    """Where a setting's value came from, with the name of the file, environment variable or flag."""
 
     source: SettingSource.ValueType
     name: str = ""

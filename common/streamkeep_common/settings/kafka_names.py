@@ -1,4 +1,7 @@
-"""Kafka's names and values for topic settings, which the Kafka listener and links from Kafka translate."""
+"""Translates between Kafka's topic configs and Streamkeep's topic settings, both names and values.
+
+It is used when serving Kafka clients and when mirroring topics from a Kafka cluster.
+"""
 
 from __future__ import annotations
 

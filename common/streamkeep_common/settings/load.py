@@ -20,7 +20,7 @@ from streamkeep_common.text_files import text_of
 from streamkeep_proto.v1.settings_pb2 import FROM_ENVIRONMENT, FROM_FILE, FROM_FLAG
 
 SERVERS = ("broker", "coordinator")
-"""The sections that a file may have."""
+"""The kinds of server. A configuration file may have one section for each, such as [broker]."""
 _IN_FILE = "_file"
 _SERVICE_LINK = re.compile(r"_SERVICE_HOST$|_SERVICE_PORT(_|$)|_PORT_[0-9]+_(TCP|UDP|SCTP)(_|$)")
 

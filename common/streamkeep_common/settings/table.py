@@ -53,7 +53,7 @@ class Setting:
         """Parse a value. Raises InvalidSettingError, whose message says what is allowed."""
         try:
             if len(text) > MAX_SETTING_TEXT:
-                raise ValueError(f"its text is longer than {MAX_SETTING_TEXT} characters")
+                raise ValueError(f"the value is longer than {MAX_SETTING_TEXT} characters")
             return self.type.parse(text)
         except ValueError as error:
             raise InvalidSettingError(

@@ -94,7 +94,7 @@ class ChildProcess:
         return await self._process.wait()
 
     def kill(self) -> None:
-        """Send SIGKILL to the child, or to its process group if it is isolated."""
+        """Send SIGKILL to the child, or to its whole process group if it was started in its own group."""
         with suppress(ProcessLookupError):
             if self._is_isolated:
                 os.killpg(self.pid, signal.SIGKILL)

@@ -19,9 +19,9 @@ OLDER_POLLER = {
     "1.85": "-event_engine_client,-event_engine_listener,-event_engine_for_all_other_endpoints",
     "1.86": "-event_engine_client,-event_engine_for_all_other_endpoints",
 }
-"""The flags that select gRPC's older poller, by tested release.
+"""The flags that select gRPC's older poller, for each gRPC release on which they were tested.
 
-gRPC warns about flags that it does not know.
+Other releases get no flags, because gRPC prints a warning for any flag that it does not know.
 """
 
 _POLLER_CALLBACK = "PollerCompletionQueue._handle_events"

@@ -23,10 +23,11 @@ End = RpcError | None
 
 
 class Reader:
-    """Reads a gRPC stream's messages in a separate task, and buffers them until they are asked for.
+    """Reads a gRPC stream's messages in a background task, and buffers them until `next` is called.
 
-    `read` returns the next message or how the stream ended, and must never raise. Once READ_AHEAD_BYTES are
-    buffered, the task exits rather than waiting, so that an abandoned stream leaves no task behind.
+    The `read` callback returns the next message or how the stream ended, and must never raise. The task exits
+    once READ_AHEAD_BYTES are buffered, so that an abandoned stream leaves no task behind. `next` restarts the
+    task when the buffer is empty.
     """
 
     def __init__(self, read: Callable[[], Awaitable[bytes | End]]) -> None:

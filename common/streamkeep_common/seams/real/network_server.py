@@ -121,8 +121,8 @@ class _RunningCalls:
     def info(self, context: Context) -> CallInfo:
         """Return the peer and headers of a call.
 
-        On a TLS listener, raises RpcError if the caller connected to gRPC's internal socket instead of the
-        TLS port.
+        A TLS listener decrypts connections and forwards them to gRPC over a local socket. This raises
+        RpcError if the caller bypassed TLS by connecting to that socket directly.
         """
         return self._caller(context.peer(), from_pairs(context.invocation_metadata() or ()))
 
@@ -157,7 +157,10 @@ class _RunningCalls:
 
 
 class GrpcServerStream(Generic[Q, R]):
-    """A `seams.ServerStream` on gRPC. Cancelling a `receive` is harmless; cancelling a `send` ends it."""
+    """The server's end of a gRPC stream. It is safe to cancel a `receive`.
+
+    After a `send` is cancelled, all later sends on the stream fail.
+    """
 
     def __init__(self, context: Context, method: StreamMethod[Q, R], info: CallInfo) -> None:
         self.info = info

@@ -1,7 +1,8 @@
 """Writes a server's message to a gRPC stream in a way that survives the cancellation of the sending task.
 
-In grpc.aio, once a write is cancelled, there is no way to tell when its message has been sent. Running each
-write in its own task would also protect it, but would delay every record by three event loop iterations.
+In grpc.aio, once a write is cancelled, there is no way to tell when its message has been sent. The write is
+therefore driven by future callbacks, outside the sending task. A separate task for each write would delay
+every record by three event loop iterations.
 """
 
 from __future__ import annotations

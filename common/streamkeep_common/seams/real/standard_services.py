@@ -17,8 +17,11 @@ from grpc_health.v1.health import aio
 from streamkeep_common.seams.network import Service
 
 WATCH_POLL_S: Final = 0.05
-"""How often a health watch checks its service. This is shorter than the time that a stopping server gives
-such calls, so that watchers see the server stop serving."""
+"""How often a gRPC health `Watch` call checks the status of its service.
+
+It is shorter than the server's shutdown grace period for these calls, so that watchers are told of the
+shutdown before they are disconnected.
+"""
 
 _Response = health_pb2.HealthCheckResponse
 

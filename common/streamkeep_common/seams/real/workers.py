@@ -99,6 +99,6 @@ def _execute(job: _Job) -> _Outcome:
         return _Outcome(job.future, job.work(), None)
     except StopIteration as error:
         # A future cannot hold StopIteration, which would end the awaiting coroutine.
-        return _Outcome(job.future, None, RuntimeError(f"work raised {error!r}"))
+        return _Outcome(job.future, None, RuntimeError(f"a function on a worker thread raised {error!r}"))
     except BaseException as error:
         return _Outcome(job.future, None, error)

@@ -150,7 +150,10 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
         if frame.kind is not Kind.GREETING:
             raise FrameError("the peer is not a Streamkeep server")
         if self._endpoint.listener_id and self._endpoint.listener_id != frame.payload:
-            raise FrameError(f"the server at {self._endpoint.address} is not the expected one")
+            raise FrameError(
+                f"the server at {self._endpoint.address} is not the broker that advertised this address: "
+                "check the broker's record port and any port forwarding"
+            )
         self._greeting.set()
 
     def _lose(self, reason: str) -> None:

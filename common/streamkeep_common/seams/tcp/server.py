@@ -161,9 +161,10 @@ class TcpListener:
     def __init__(self, services: Sequence[Service]) -> None:
         self.address = ""
         self.id = os.urandom(16)
-        """This listener's random id.
+        """This listener's random id, which it sends at the start of each connection.
 
-        It is sent to each new client, so that the client can verify its peer.
+        A client compares it with the id that it learned over gRPC, to check that it has reached the right
+        server.
         """
         self._calls = Calls(services, _logger)
         self._streams: dict[asyncio.Future[None], TcpServerStream[Any, Any]] = {}

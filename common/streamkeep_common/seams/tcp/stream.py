@@ -32,7 +32,10 @@ Payload = bytes | bytearray
 
 
 class StreamEnd(asyncio.BufferedProtocol):
-    """One end of a stream, with its connection. asyncio calls the `BufferedProtocol` methods."""
+    """The base class for the client and server sides of a message stream over its own TCP connection.
+
+    It is the connection's asyncio protocol.
+    """
 
     def __init__(self) -> None:
         self._frames = FrameReader()
@@ -86,8 +89,10 @@ class StreamEnd(asyncio.BufferedProtocol):
         """Handle a frame from the peer. Raises FrameError if that kind of frame is not allowed now."""
 
     def _probed(self) -> None:
-        """Handle a liveness probe, which the peer sends to show that it is alive while it has paused
-        reading.
+        """Handle a keepalive frame from a peer that is alive but has paused reading.
+
+        Data sent to such a peer stays unsent, so the TCP user timeout is extended to keep the connection
+        open.
         """
         loop = asyncio.get_running_loop()
         if self._extended is None:

@@ -22,12 +22,13 @@ from streamkeep_common.seams.tls.pending import PendingConnections
 AUTHENTICATION_S: Final = 10.0
 """A connection is closed after this long unless a call on it has authenticated."""
 UNAUTHENTICATED_BYTES: Final = 64 * KIB
-"""The most bytes read before a client authenticates.
+"""The most bytes that the server reads from a connection before its client has authenticated.
 
-Credentials come first, so a larger first request is only delayed until they have been checked.
+A larger first request still succeeds: its credentials are at the start, and reading resumes once they have
+been accepted.
 """
 OVER_LIMIT_S: Final = 1.0
-"""How long a client still has to authenticate once it has sent UNAUTHENTICATED_BYTES."""
+"""How long a client still has to authenticate after using up the bytes allowed before authentication."""
 LINGER_S: Final = 0.2
 """The delay before closing a connection.
 

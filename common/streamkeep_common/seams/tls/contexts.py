@@ -57,12 +57,17 @@ class LoadedTls:
 
 
 class TlsContexts:
-    """Provides the SSL context of a client, or of a server if `verify_clients` is given.
+    """Provides an up-to-date SSL context for a client or a server.
 
-    It reloads the certificate, key and CA files when they change, and checks them for faults such as expiry.
-    The initial files are used despite any fault, since there is no alternative. Changed files are rejected if
-    they introduce a new fault, unless the certificate in use has expired. Raises OSError if the initial files
-    cannot be loaded.
+    A server passes `verify_clients` to the constructor, to say whether it requires client certificates; a
+    client leaves it None.
+
+
+
+    This class reloads the certificate, key and CA files when they change, and checks them for faults such as
+    expiry. The initial files are used despite any fault, since there is no alternative. Changed files are
+    rejected if they introduce a new fault, unless the certificate in use has expired. Raises OSError if the
+    initial files cannot be loaded.
     """
 
     def __init__(

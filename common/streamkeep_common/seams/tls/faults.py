@@ -109,12 +109,13 @@ def _issuers(signed: Certificate, candidates: Sequence[Certificate]) -> list[Cer
 def _handshake_faults(
     files: Tls, leaf: Certificate, trusted: Sequence[Certificate], purpose: Purpose
 ) -> Iterator[tuple[str, str]]:
-    """Test the certificate with in-memory handshakes, one for each use that `purpose` lists.
+    """Test the certificate `leaf` with in-memory handshakes, one for each use that `purpose` lists.
 
-    Yield each check's name, and why it failed or "" if it passed. Only the "trust" check tests who signed the
-    certificate; the others trust the certificate itself. They also trust the CA file, so that an expired copy
-    of a root at the end of the chain is ignored, as a real peer would ignore it.
+    Yield each check's name, and why it failed or "" if it passed. Only the check named "trust" tests whether
+    the certificate was signed by one of the `trusted` CAs.
     """
+    # Trusting `leaf` itself keeps the signer out of these checks. The CAs are trusted too, so that an expired
+    # copy of a root at the end of the chain is ignored, as a real peer would ignore it.
     anchors = [leaf, *trusted]
     if purpose.is_server:
         yield "server", _failure("cannot be used by a server", files, anchors, as_server=True)

@@ -130,5 +130,5 @@ def _split(der: bytes) -> tuple[int, bytes, bytes]:
         start += length & 0x7F
         length = int.from_bytes(der[2:start])
     if start + length > len(der):
-        raise ValueError("the element is truncated")
+        raise ValueError("a DER element in the certificate is truncated")
     return tag, der[start : start + length], der[start + length :]
