@@ -19,7 +19,7 @@ from streamkeep_coordinator.sessions import SessionTimes
 POLL_INTERVAL_S = 5.0
 """How often to check whether internal topics can get more replicas.
 
-The interval is long because several brokers often join together.
+The interval is long so that brokers that join at about the same time are usually all seen by one check.
 """
 
 

@@ -33,7 +33,10 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 POLL_INTERVAL_S = 0.1
-"""How often to check whether the replicas with the longest logs are up."""
+"""How often to recheck a partition that has no eligible leader and is waiting for its replicas.
+
+Such a partition elects the replica with the longest log, so replicas must be up and report their log ends.
+"""
 
 REPORTS_TIMEOUT_S = 3.0
 """How long an unclean election waits for replicas to report their log end offsets.

@@ -38,7 +38,10 @@ from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
 R = TypeVar("R")
 
 HUNG_S = 15.0
-"""A log directory that stays stalled for this long loses its leaders, however slow the other disks are."""
+"""How long a log directory may stay stalled before leadership is always moved away from it.
+
+A shorter stall is tolerated if most other brokers have slow disks too, because moving would not help.
+"""
 
 _logger = logging.getLogger(__name__)
 
@@ -233,14 +236,20 @@ class BrokerSession:
             await self._session_manager.execute_for(self._command(unfence_broker), self._broker_id)
 
     async def _relocate(self) -> None:
-        """Assign new log directories to this broker's replicas whose directory is lost, once per session."""
+        """Assign new log directories to this broker's replicas whose directory is lost.
+
+        Once this has succeeded, further calls on this object do nothing.
+        """
         relocate = self._command(relocate_replicas)
         while not self._relocated and relocate(self._controller.image).records:
             await self._controller.execute(relocate)
         self._relocated = True
 
     async def _list_listeners(self) -> None:
-        """Record the broker's listeners, in case the feature level has been raised since it registered."""
+        """Add the broker's listeners to its registration in the metadata, if they are missing.
+
+        They are missing if the broker registered while the cluster's feature level was too low to store them.
+        """
         command = self._command(list_listeners, listeners=self._listeners)
         if self._listeners and command(self._controller.image).records:
             await self._controller.execute(command)

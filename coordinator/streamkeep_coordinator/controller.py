@@ -146,7 +146,7 @@ class Controller:
 def _decide(command: Command[R], image: ClusterImage) -> tuple[Decision[R], ClusterImage]:
     """Run a command, and return its decision and the metadata image with the decision's records applied.
 
-    The two steps are combined so that both can run on another thread, because applying can be the slower one.
+    Either step can be slow, so they are in one function that the caller can run on another thread.
     """
     decision = command(image)
     if decision.records:

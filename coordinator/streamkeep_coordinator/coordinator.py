@@ -319,10 +319,10 @@ class Coordinator:
         return ()
 
     def _on_failure(self, error: Exception) -> None:
-        """Report a fatal error. If the data directory has lost log entries, also mark it for quarantine.
+        """Report a fatal error, and note whether the data directory has lost log entries.
 
-        Restarting with that directory would fail again. After the quarantine, the coordinator starts with an
-        empty directory, and the other members add it back to the quorum.
+        A restart with such a directory would fail again, so its files are later moved aside (quarantined).
+        The coordinator then starts with an empty directory, and the other members add it back to the quorum.
         """
         if isinstance(error, LostEntriesError):
             self._lost = error

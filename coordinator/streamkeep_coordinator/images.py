@@ -39,12 +39,18 @@ class Images:
         return self._proposed
 
     def begin(self) -> None:
-        """Start the proposed image as a copy of the committed one, when this coordinator becomes active."""
+        """Start tracking the proposed image: the committed metadata plus changes that are not committed yet.
+
+        This is called when this coordinator becomes active.
+        """
         assert self._proposed is None, "this coordinator is already active"
         self._proposed = self.committed
 
     def end(self) -> None:
-        """Discard the proposed image. Its pending entries may or may not be committed later."""
+        """Stop tracking uncommitted metadata changes, because this coordinator is no longer active.
+
+        Their log entries may or may not be committed later.
+        """
         self._proposed = None
         self._pending.clear()
 

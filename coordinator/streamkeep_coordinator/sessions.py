@@ -6,13 +6,15 @@ A broken stream only suggests a failure, whereas a missed deadline confirms it:
     OPEN      heartbeats are arriving             `timeout_s` after the last heartbeat
     BROKEN    the stream broke                    `grace_s` later, unless it reconnects
     DOUBTED   most streams broke together         `timeout_s` after the last heartbeat, unless it reconnects
-    AWAITED   this coordinator became active      once `reopen_s` has passed and `grace_s` has passed since
-                                                  most awaited brokers returned; at most `timeout_s` later
+    AWAITED   this coordinator became active      if it does not reconnect in time (see below)
 
 A coordinator that loses more than half of its sessions within one grace period is probably partitioned
 itself, so all broken sessions become DOUBTED. Brokers that were unfenced when this coordinator became active
-start as AWAITED. A broker that registers again has proved that it is alive: it is not fenced while its
-registration is being committed, and then has another `timeout_s`.
+start as AWAITED. They have `timeout_s` to reconnect. Once most of them are back, the rest have only `grace_s`
+more, though never less than `reopen_s` in total. These three durations are fields of `SessionTimes`.
+
+A broker that registers again has proved that it is alive: it is not fenced while its registration is being
+committed, and then has another `timeout_s`.
 
 A coordinator that loses contact with all its brokers should transfer leadership before it fences them.
 
@@ -31,7 +33,10 @@ TICK_S = 0.05
 """The interval at which `tick` must be called."""
 
 SLOW_DISK_S = 2.0
-"""How long a disk counts as slow after the last report, since disks do not all recover at the same moment."""
+"""How long a broker's disk still counts as slow after the broker last reported that it was.
+
+When all disks were slow, this keeps the last one to recover from being mistaken for the only faulty one.
+"""
 
 
 class State(Enum):
@@ -71,7 +76,7 @@ class SessionTimes:
 class Sessions:
     """Tracks the sessions of all brokers, and decides when each expires.
 
-    `now` is the time at which this coordinator became active.
+    An instance is created when this coordinator becomes active.
     """
 
     def __init__(self, times: SessionTimes, now: float) -> None:

@@ -1,4 +1,7 @@
-"""The result of a command, and the draft that a command uses to build it."""
+"""The result of a metadata command (a function that handles one request, such as creating a topic).
+
+A command collects metadata records in a `Draft`, and returns them with its response as a `Decision`.
+"""
 
 from __future__ import annotations
 

@@ -17,10 +17,11 @@ acknowledged records, and stay eligible (ELR) until the ISR has recovered. The l
 preference: the current leader; another ISR member; an eligible replica, which becomes the only ISR member;
 or, if the topic allows unclean elections, any live replica.
 
-When the ISR and ELR are both empty, their final members are kept in `last_members`. The same happens if a
-member returns from a crash while the partition has no leader, because the others may have crashed too. In
-that case all live replicas are added as well: they may have been removed on their own restart, before it was
-known that no leader was left.
+`last_members` lists the replicas whose logs must be compared to find a leader when no replica is known to be
+complete. It gets the final members of the ISR and ELR when both become empty. It is also filled if a member
+returns from a crash while the partition has no leader, because the others may have crashed too. In that case
+it includes all live replicas as well, because one that restarted earlier may have been dropped from the ISR
+or ELR despite having the longest log.
 """
 
 from __future__ import annotations
@@ -154,5 +155,9 @@ def _after_a_crash(image: ClusterImage, partition: PartitionImage, known: tuple[
 
 
 def _without_members(partition: PartitionImage, known: tuple[int, ...]) -> LeaderAndIsr:
-    """Return a leaderless state that remembers the last ISR and ELR members for unclean recovery."""
+    """Return a state with no leader, an empty ISR and an empty ELR.
+
+    Its `last_members`, the replicas whose logs unclean recovery compares, are `known` or, if that is empty,
+    taken from `partition`.
+    """
     return LeaderAndIsr((), (), 0, known or _members(partition, partition.last_members))

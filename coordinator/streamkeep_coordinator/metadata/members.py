@@ -1,4 +1,4 @@
-"""Predicates on a replica, based on the current state of its broker and log directory."""
+"""Predicates that say whether a replica can lead or be an ISR member, given its broker and log directory."""
 
 from __future__ import annotations
 

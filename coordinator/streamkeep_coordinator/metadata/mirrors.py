@@ -102,7 +102,8 @@ def new_mirror(
     check_level(image, MIRROR_FEATURE_LEVEL, "mirroring")
     if change.state != TOPIC_MIRROR or change.promotions:
         raise InvalidRequestError(
-            f"the mirror state of new topic {topic.name} must be 'mirror', without promotion offsets"
+            f"the mirror state of new topic {topic.name} must be 'mirror', without promotion offsets (the "
+            "offsets at which a mirror becomes writable)"
         )
     _check_names(change)
     empty = MirrorRecord(
@@ -112,10 +113,10 @@ def new_mirror(
 
 
 def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
-    """Return the record that makes this cluster's producer ids jump away from those of a mirror's source.
+    """Return the metadata records that keep this cluster's producer ids apart from a mirror source's ids.
 
-    The next id moves to a point in OWN_PRODUCER_IDS that depends on the cluster id. The list is empty if the
-    ids have already reached that range.
+    One record moves the next id to a point in the range OWN_PRODUCER_IDS that depends on the cluster id. No
+    record is needed if the ids have already reached that range.
     """
     if image.next_producer_id >= OWN_PRODUCER_IDS.start:
         return []
@@ -143,7 +144,9 @@ def _find_topics(image: ClusterImage, changes: Sequence[MirrorChange]) -> list[T
         if topic is None:
             raise UnknownTopicError(f"there is no topic with id {change.topic_id[:ID_BYTES].hex()}")
         if topic.internal:
-            raise InternalTopicError(f"{topic.name} is an internal topic and cannot be mirrored or frozen")
+            raise InternalTopicError(
+                f"{topic.name} is an internal topic and cannot be mirrored or frozen (closed to writes)"
+            )
         if topic.topic_id in topics:
             raise InvalidRequestError(f"the request changes topic {topic.name} twice")
         topics[topic.topic_id] = topic
@@ -168,15 +171,17 @@ def _changed(topic: TopicImage, change: MirrorChange) -> MirrorRecord:
         )
     if change.origin_id not in {b"", before.origin_id}:
         raise InvalidRequestError(
-            f"topic {topic.name} has the origin id {before.origin_id.hex()}, so it is unrelated to a topic "
-            f"with the origin id {change.origin_id.hex()}"
+            f"cannot change the mirror state of topic {topic.name}: the request is for an unrelated topic, "
+            f"first created with id {change.origin_id.hex()}, but this one was first created with id "
+            f"{before.origin_id.hex()}"
         )
     is_promotion = before.state in MIRROR_STATES and change.state not in MIRROR_STATES
     expected = len(topic.partitions) if is_promotion else 0
     if len(change.promotions) != expected:
         raise InvalidRequestError(
-            f"this change of topic {topic.name} needs the promotion offsets of {expected} partitions, not "
-            f"{len(change.promotions)}"
+            f"the request to change the mirror state of topic {topic.name} needs the promotion offsets of "
+            f"{expected} partitions, not {len(change.promotions)}: give one per partition when a topic "
+            "stops being a mirror, and none otherwise"
         )
     return _next_record(topic.name, before, change, [each.leader_epoch + 1 for each in topic.partitions])
 
@@ -191,7 +196,7 @@ def _next_record(
     if change.cuts and change.state not in MIRROR_STATES:
         raise InvalidRequestError(f"topic {name} can be truncated only while it is a mirror")
     if unknown := {cut.kind for cut in change.cuts} - set(CutKind.values()):
-        raise InvalidRequestError(f"unknown kind of cut {min(unknown)}")
+        raise InvalidRequestError(f"unknown kind of truncation {min(unknown)} requested for topic {name}")
     cuts = [
         MirrorCut(
             partition=each.partition, offset=each.offset, kind=each.kind, leader_epoch=epochs[each.partition]
@@ -225,10 +230,11 @@ def _next_record(
 def _add_history(
     record: MirrorRecord, before: MirrorRecord, change: MirrorChange, epochs: Sequence[int]
 ) -> None:
-    """Fill in the history fields of `record`, a topic's next mirroring state.
+    """Fill in the history fields of `record`, the mirroring state that results from `change` to `before`.
 
-    `generation` increases when the topic stops being a mirror. `demotion_epochs` holds each partition's
-    leader epoch from when the topic became a mirror.
+    `record.generation` counts how often the topic has gone from being a mirror to not being one. While the
+    topic is a mirror, `record.demotion_epochs` holds each partition's leader epoch from when it became one.
+    `epochs` supplies those values if it becomes a mirror now.
     """
     was_mirror, is_mirror = before.state in MIRROR_STATES, record.state in MIRROR_STATES
     generation = max(before.generation, change.generation)
@@ -272,7 +278,8 @@ def _checked(name: str, positions: Sequence[Position], partitions: int) -> Seque
 def _check_version(topic: TopicImage, expected: int) -> None:
     if topic.mirror_version != expected:
         raise StaleMirrorVersionError(
-            f"topic {topic.name} is at mirror version {topic.mirror_version}, not {expected}"
+            f"topic {topic.name} is at mirror version {topic.mirror_version}, not {expected}: its mirroring "
+            "state has changed since the request was prepared"
         )
 
 

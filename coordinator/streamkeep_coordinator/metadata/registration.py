@@ -42,7 +42,10 @@ def register_broker(image: ClusterImage, request: RegisterBroker) -> Decision[in
 def list_listeners(
     image: ClusterImage, *, broker_id: int, broker_epoch: int, listeners: Sequence[ListenerAddress]
 ) -> Decision[None]:
-    """Record the listeners of a broker that registered before the feature level supported them."""
+    """Add `listeners` to a broker's registration in the metadata.
+
+    This is needed if the broker registered while the cluster's feature level was too low to store listeners.
+    """
     draft = Draft(image)
     broker = image.brokers.get(broker_id)
     if (

@@ -31,7 +31,11 @@ _ADDRESS = re.compile(r"\S+:\d{1,5}")
 
 
 class Admission(Enum):
-    """The result of accepting a peer: both are in one cluster, or this coordinator must join the peer's."""
+    """How this coordinator proceeds after accepting a connection from another coordinator.
+
+    MEMBER means that both are already in the same cluster. JOIN means that this coordinator is in no cluster
+    yet, and must first join the other's.
+    """
 
     MEMBER = "member"
     JOIN = "join"  # this directory belongs to no cluster yet, and the sender's cluster has added it
@@ -40,11 +44,13 @@ class Admission(Enum):
 def admit(
     hello: RaftHello, identity: Identity, quorum: QuorumRecord | None, quorum_index: int
 ) -> Admission | StreamkeepError:
-    """Accept or reject a coordinator, given the `hello` message with which it identified itself.
+    """Accept or reject a connecting coordinator, given the `hello` message with which it identified itself.
 
-    `quorum` is the latest quorum known to be committed, and `quorum_index` is the index of its entry. The
-    hello also names the data directory that the receiver is expected to have. A coordinator whose disk was
-    wiped has forgotten its votes, so it must not answer messages meant for its former self.
+    `identity` describes the local coordinator. `quorum` is the latest membership known to be committed, at
+    log index `quorum_index`.
+
+    A hello addressed to another data directory is rejected: the local disk may have been wiped, and a
+    coordinator that has forgotten its votes must not answer for its former self.
     """
     if identity.cluster_id:
         mismatch = _mismatch(hello, identity)

@@ -65,7 +65,10 @@ class Formatter:
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
     async def join(self, cluster_id: str, cluster_epoch: int) -> None:
-        """Join a cluster with an empty log. Raises ClusterMismatchError if another was joined first."""
+        """Make this coordinator, whose log is still empty, part of the given cluster.
+
+        Raises ClusterMismatchError if it has already joined a different cluster or cluster epoch.
+        """
         await self._run_to_end(partial(self._join, cluster_id, cluster_epoch))
 
     async def create_cluster(self, members: list[QuorumMember]) -> str:
@@ -103,7 +106,8 @@ class Formatter:
         own = self._local.identity
         if (own.cluster_id, own.cluster_epoch) != (cluster_id, cluster_epoch):
             raise ClusterMismatchError(
-                f"this coordinator has already joined cluster {own.cluster_id} in epoch {own.cluster_epoch}"
+                f"this coordinator cannot join cluster {cluster_id} (cluster epoch {cluster_epoch}): it has "
+                f"already joined cluster {own.cluster_id} (cluster epoch {own.cluster_epoch})"
             )
 
     async def _create_cluster(self, members: list[QuorumMember]) -> str:

@@ -50,7 +50,10 @@ def next_change(view: View) -> QuorumRecord | None:
 
 
 def with_learner(quorum: QuorumRecord, member: QuorumMember) -> QuorumRecord:
-    """Return the quorum with a new member. Raises InvalidQuorumChangeError if its id is taken."""
+    """Return the quorum with `member`, a learner (non-voting member), added.
+
+    Raises InvalidQuorumChangeError if a member with the same coordinator id exists.
+    """
     if any(each.coordinator_id == member.coordinator_id for each in quorum.members):
         raise InvalidQuorumChangeError(f"coordinator {member.coordinator_id} is already a member")
     return _quorum(quorum, [*quorum.members, member])
@@ -67,7 +70,10 @@ def without(quorum: QuorumRecord, coordinator_id: int) -> QuorumRecord:
 
 
 def _with_updated_member(view: View) -> QuorumRecord | None:
-    """Return an updated quorum if a member's address, listeners or feature levels have changed."""
+    """Return the quorum with the first outdated member's entry updated, or None if all are up to date.
+
+    An entry is outdated if the member's address, listeners or feature levels have changed.
+    """
     for member in view.quorum.members:
         updated = _updated_member(member, view)
         if updated != member:

@@ -120,8 +120,8 @@ class MembershipManager:
     async def _probe(self, coordinator: CoordinatorAddress) -> ProbeResponse:
         """Ask a coordinator that is being added for its identity and state.
 
-        If it cannot be reached, the error is deliberately not UnavailableError. The client would take that to
-        mean that this coordinator is unavailable, and retry on another one.
+        If the new coordinator is unreachable, this raises InvalidQuorumChangeError. UnavailableError would
+        make the admin client think that the active coordinator is down, and retry elsewhere.
         """
         try:
             return await probe_member(self._network, coordinator)

@@ -30,10 +30,10 @@ class Participation:
 
     @property
     def is_proven(self) -> bool:
-        """Whether this coordinator has caught up and is a voter, so that another member can be restarted.
+        """Whether this coordinator has shown that it is a working member: it has caught up and is a voter.
 
-        This stays true if the quorum is lost later, in which case the coordinator serves its last known
-        state.
+        A rolling restart waits for this before it stops the next member. It stays true if the quorum is lost
+        later, in which case the coordinator serves its last known state.
         """
         return self.has_caught_up and self._is_voter()
 
@@ -47,8 +47,9 @@ class Participation:
     def retry_in_background(self, clock: Clock) -> None:
         """Start checking in the background whether this coordinator has caught up, retrying until it has.
 
-        Access control rejects all clients until the check has succeeded. If the check waited for the first
-        request, the quorum might be lost by then.
+        All clients are rejected until the check has succeeded once, and the check needs a working quorum.
+        Running it early lets this coordinator serve clients even if the quorum is lost before the first one
+        arrives.
         """
 
         async def read_until_done() -> None:

@@ -49,9 +49,10 @@ class PeerReports:
             del self._refusals[coordinator_id]
 
     def troubles(self, quorum: QuorumRecord | None) -> dict[int, str]:
-        """Return, by member id, why each member rejects this coordinator's messages.
+        """Return, by coordinator id, why each quorum member rejects this coordinator's Raft messages.
 
-        REMOVED errors are omitted, because they describe this coordinator and not the member.
+        Rejections that say that this coordinator was removed from the quorum are omitted, because they are
+        not a problem of the rejecting member.
         """
         found: dict[int, str] = {}
         for member in quorum.members if quorum is not None else ():

@@ -56,7 +56,7 @@ class CoreOwner(Protocol):
         ...
 
     def core_changed(self) -> None:
-        """Called when the core's role, term or leader may have changed."""
+        """Called when this coordinator's Raft role, term or leader may have changed."""
         ...
 
     def before_ready(self) -> None:

@@ -128,7 +128,11 @@ class OwnMembership:
             self._local.address = self._local.address or own.address
 
     def refused(self, refusal: RaftRefusal) -> None:
-        """Mark this coordinator as removed if a member's rejection says so and no leader is in contact."""
+        """Handle another coordinator's rejection of this one's Raft messages.
+
+        If the reason is that this coordinator was removed from the quorum, record the removal, unless a
+        leader is still in contact.
+        """
         if refusal.error.code == errors_pb2.REMOVED and not self._has_live_leader():
             self._local.note_removed(from_proto(refusal.error).message)
 

@@ -21,7 +21,11 @@ FROM_LEADERS = frozenset({"append_request", "heartbeat", "snapshot_received", "t
 
 
 def admit(core: Core, message: RaftMessage, kind: str) -> bool:
-    """Return whether to handle the message. This may adopt a newer term or respond to an older one."""
+    """Return whether to handle the Raft message.
+
+    As a side effect, this node may adopt the message's term if it is newer, or reply to the sender if it is
+    older.
+    """
     if message.receiver != core.id or message.receiver_directory_id != core.config.directory_id:
         return False
     if message.sender == core.id:

@@ -17,7 +17,7 @@ class HardState(NamedTuple):
     term: int
     """The highest term that this node has seen, or 0."""
     vote: int
-    """The node that this one voted for or follows in that term, or 0."""
+    """The node that this one voted for in `term`, or 0. Following a leader counts as voting for it."""
     committed_index: int
     """A lower bound of the commit index, saved along with other writes."""
 

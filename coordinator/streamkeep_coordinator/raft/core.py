@@ -56,14 +56,14 @@ class Core:
         self.members = Members(log.quorum)
         self.ballots: dict[int, bool] = {}
         self.forwarded_reads: dict[int, int] = {}
-        """The age in ticks of each read forwarded to the leader, by request id (context)."""
+        """The age in ticks of each ReadIndex request forwarded to the leader, by request id."""
         self.election_elapsed_ticks = 0
         """Ticks since this node last heard from the leader, granted a vote or started a campaign."""
         self.election_timeout_ticks = 0
         self.write_ticks = 0
         """The age in ticks of the write in progress, or 0 if there is none."""
         self.usual_write_ticks = 0
-        """Ticks that a disk write normally takes, judging by the last write and the other voters' disks."""
+        """Ticks that the last write took. A leader raises this while all voters' writes are as slow."""
         self.messages: list[RaftMessage] = []
         self.messages_when_durable: list[RaftMessage] = []
         self.reads: list[tuple[int, int]] = []
@@ -99,7 +99,7 @@ class Core:
 
     @property
     def disk_hangs(self) -> bool:
-        """Whether a write has been pending for the minimum election timeout. It may never finish or fail."""
+        """Whether a disk write has been pending for the minimum election timeout, and so may be stuck."""
         return self.write_ticks >= self.config.election_ticks
 
     @property
@@ -169,7 +169,11 @@ class Core:
         self.lose_leader()
 
     def follow(self, message: RaftMessage) -> None:
-        """Accept the message's sender as this term's leader, and vote for it if no vote has been cast."""
+        """Accept the message's sender as this term's leader.
+
+        If this node has not voted in this term, it records a vote for the leader, so that it cannot vote for
+        a rival.
+        """
         if self.role is not Role.FOLLOWER or self.leader == 0:
             self.change_role(Event.LEADER_SEEN)
         if self.leader not in (0, message.sender):

@@ -48,4 +48,4 @@ class Leadership:
     transfer_tick: int = 0
     """The tick at which the leadership transfer started."""
     timeout_now_sent: bool = False
-    """Whether TimeoutNow has been sent to the target."""
+    """Whether the target of the leadership transfer has been told to start an election (TimeoutNow)."""

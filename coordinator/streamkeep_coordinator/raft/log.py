@@ -1,8 +1,9 @@
 """The in-memory log, which holds the entries after the last snapshot and tracks which of them are durable.
 
-The base is the last entry that the snapshot covers. Only its term and the latest quorum are kept from the
-compacted entries. A quorum takes effect when its entry is appended, and is undone if that entry is truncated
-(Raft thesis 4.1). The log knows nothing about roles, peers or messages.
+The base is the last entry that the snapshot covers. Of the compacted entries, the log remembers only the
+base's index and term, and the latest quorum (membership configuration). A quorum takes effect when its entry
+is appended, and is undone if that entry is truncated (Raft thesis 4.1). The log knows nothing about roles,
+peers or messages.
 """
 
 from __future__ import annotations
@@ -58,12 +59,12 @@ class RaftLog:
 
     @property
     def quorum(self) -> QuorumRecord | None:
-        """The current quorum, which is the last one appended."""
+        """The current membership configuration: the latest one in the log, whether or not it is committed."""
         return self._quorums[-1][1]
 
     @property
     def quorum_index(self) -> int:
-        """The index of the entry that holds the current quorum, or of the snapshot that supplied it."""
+        """The log index of the current membership configuration, or of the snapshot that it came from."""
         return self._quorums[-1][0]
 
     @property

@@ -1,8 +1,9 @@
 """The public interface of the Raft core, which takes ticks and messages and produces `Ready`.
 
-After any event (`tick`, `step`, `propose`, `read` and so on), the shell calls `ready`, sends its messages,
-applies its committed entries and starts its write. Once the write is durable, the shell sends the write's
-messages and calls `advance`. Only one write is in progress at a time, and all other work continues during it.
+The core does no I/O. After any event (`tick`, `step`, `propose`, `read` and so on), the caller calls `ready`,
+which returns messages to send, committed entries to apply and a disk write to start. Once the write is
+durable, the caller sends the write's messages and calls `advance`. Only one write is in progress at a time,
+and all other work continues during it.
 
 The rules are in `admission` (terms and senders), `election`, `replication` (leader), `following` (follower),
 `proposals`, `membership`, `reads` (ReadIndex) and `transfer` (leadership transfer).

@@ -68,7 +68,8 @@ class Progress:
         """Record that the follower has durably stored the leader's log up to `index`.
 
         Returns whether its match index has advanced; a late response never lowers it. `oldest_index` is the
-        index of the last entry that the leader has compacted.
+        index at which the leader's log has been compacted: a follower that was waiting for a snapshot gets
+        appends again once it has reached that index.
         """
         has_advanced = index > self.match_index
         self.match_index = max(self.match_index, index)
@@ -100,7 +101,8 @@ class Progress:
     def heartbeat_answered(self) -> None:
         """Resume sending appends to the follower, because it has answered a heartbeat.
 
-        The follower is reachable, so any appends that it has not acknowledged may have been lost.
+        If earlier appends are still unacknowledged, they may have been lost, so the follower is marked as
+        stalled.
         """
         self.is_waiting = False
         self.is_stalled = self.state is ProgressState.REPLICATE and self.match_index < self.next_index - 1

@@ -71,7 +71,10 @@ def _check_quorum_change(core: Core, quorum: QuorumRecord) -> None:
     As in Ongaro's 2015 correction to the thesis, the leader must first have committed an entry in its term.
     """
     if not core.is_active:
-        raise QuorumChangeError("no entry of this term is committed yet")
+        raise QuorumChangeError(
+            "cannot change the quorum until the new leader has committed an entry in its term: try again "
+            "shortly"
+        )
     if core.log.quorum_index > core.log.committed_index:
         raise QuorumChangeError(f"the quorum change at index {core.log.quorum_index} is not committed yet")
     check_change(core.log.quorum, quorum)

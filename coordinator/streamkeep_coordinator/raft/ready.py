@@ -25,7 +25,10 @@ class Write:
     entries: list[RaftEntry] = field(default_factory=list)
     """The entries to append."""
     hard_state: HardState | None = None
-    """The new hard state, or None. It is written last, because its commit index may cover these entries."""
+    """The new hard state, or None.
+
+    It is written after this write's log entries, because its commit index may refer to them.
+    """
     messages: list[RaftMessage] = field(default_factory=list)
     """The messages to send once the write is durable."""
 

@@ -18,7 +18,10 @@ from streamkeep_coordinator.raft.roles import Event
 from streamkeep_proto.v1.raft_pb2 import AppendRequest, Heartbeat, RaftMessage
 
 MAX_EXCUSED_TIMEOUTS = 16
-"""The most extra time, in election timeouts, that a leader's disk write gets if all disks are slow."""
+"""The most extra time, in election timeouts, that a leader waits for its disk before giving up leadership.
+
+The extra time applies when writes are slow in general, because then a new leader would do no better.
+"""
 
 
 def tick(core: Core, leadership: Leadership) -> None:

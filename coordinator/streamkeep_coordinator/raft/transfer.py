@@ -13,7 +13,10 @@ from streamkeep_proto.v1.raft_pb2 import TimeoutNow
 
 
 def begin(core: Core, to: int) -> None:
-    """Start a transfer. Calling this again with the same target has no effect."""
+    """Start transferring leadership to voter `to`, or to the most up-to-date voter if `to` is 0.
+
+    Calling this again with the same target has no effect.
+    """
     leadership = core.leadership
     if leadership is None:
         raise NotLeaderError(f"coordinator {core.id} is not the leader")

@@ -267,10 +267,11 @@ class AdminService:
         is_done: bool,
         is_long: bool = False,
     ) -> TopicsResponse:
-        """Execute a command that changes topics, and return its response, or a `response` with its error.
+        """Execute a command that changes topics, and return its response.
 
-        If `is_done`, meaning that the request is not a dry run, each successful outcome gets the metadata log
-        index at which it takes effect.
+        If the whole command fails, the `response` class is used to build an error response. `is_done` says
+        that the change is really made, as opposed to a dry run. Each successful outcome then gets the
+        metadata log index at which it takes effect.
         """
         try:
             done = await self._controller.execute(command, is_long=is_long)

@@ -40,7 +40,8 @@ def check_cluster_epoch(seen: int, own: int) -> None:
     """
     if seen > own:
         raise ClusterMismatchError(
-            f"the cluster was recovered at epoch {seen}, and this coordinator is still at {own}"
+            "this coordinator's metadata is obsolete: the cluster was recovered by force and is now at "
+            f"cluster epoch {seen}, but this coordinator is still at {own}"
         )
 
 

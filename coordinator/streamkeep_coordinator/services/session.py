@@ -66,7 +66,7 @@ _logger = logging.getLogger(__name__)
 
 
 class ReplicaCalls:
-    """The SessionService methods for ISR changes and replica reports. Each runs as one command."""
+    """The SessionService RPCs with which brokers propose ISR changes and report on their replicas."""
 
     def __init__(self, controller: Controller, active_tasks: ActiveTasks) -> None:
         self._controller = controller

@@ -50,10 +50,11 @@ class DataDirectory:
         self.path = path
 
     def open(self, coordinator_id: int) -> Identity:
-        """Lock the directory and return its identity. An empty directory gets a new, unformatted identity.
+        """Lock the directory and return its identity. An empty directory gets a new one, with no cluster id.
 
-        Raises CorruptFileError if files are damaged or missing, and keeps the lock for `quarantine`. Raises
-        DataDirectoryError if the directory is in use or does not belong to this coordinator.
+        Raises CorruptFileError if files are damaged or missing. The directory then stays locked, so that the
+        caller can move the files aside with `quarantine`. Raises DataDirectoryError if the directory is in
+        use or does not belong to this coordinator.
         """
         self._coordinator_id = coordinator_id
         try:
@@ -75,7 +76,10 @@ class DataDirectory:
         return self._identity
 
     def format(self, cluster_id: str, cluster_epoch: int) -> Identity:
-        """Assign the directory to a cluster. For a new cluster, write the first log entry beforehand."""
+        """Assign the directory to a cluster.
+
+        When creating a new cluster, the caller must write the first log entry before calling this.
+        """
         assert self._identity is not None, "the directory is not open"
         assert not self._identity.cluster_id, f"it belongs to {self._identity.cluster_id}"
         marks = Marks(self._disk, self.path)

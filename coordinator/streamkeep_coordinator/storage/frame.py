@@ -1,4 +1,7 @@
-"""The frame format of the log, snapshots and marks: a 40-byte header followed by the payload.
+"""The frame format of a coordinator's files: a 40-byte header followed by the payload.
+
+It is used by the log, by snapshots and by *marks*, which record in a separate file how much of the log is
+durable. A mark includes the log's *generation*, which increases whenever the log is truncated or replaced.
 
 magic u32 | payload length u32 | index u64 | term u64 | durable u64 | payload CRC u32 | header CRC u32
 
@@ -8,9 +11,9 @@ field can be trusted and a reader can search for headers after a damaged frame. 
 | kind       | index and term                 | durable            | payload                                 |
 |------------|--------------------------------|--------------------|-----------------------------------------|
 | ENTRY      | the entry's                    | see below          | a serialized MetadataEntry              |
-| seal       | the last entry's before it     | the same index     | none (its magic is that of an entry)    |
-| HARD_STATE | the last entry's before it     | see below          | HardState                               |
-| START      | the entry's before the segment | the same index     | Start (segment.py); a segment's first   |
+| seal       | those of the preceding entry   | the same index     | none (its magic is that of an entry)    |
+| HARD_STATE | those of the preceding entry   | see below          | HardState                               |
+| START      | the entry before the segment   | the same index     | Start (segment.py); a segment's first   |
 | MARK       | the last entry's               | the generation     | HardState (marks.py)                    |
 
 `durable` means that all entries up to that index were flushed before this frame was written. A *seal* is

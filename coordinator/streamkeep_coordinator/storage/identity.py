@@ -55,7 +55,7 @@ def unpack_identity(data: bytes) -> Identity:
         checksum = fields.pop("checksum", None)
         is_first_format = checksum is None and fields.get("format") == 1
         if checksum != _checksum(fields) and not is_first_format:
-            raise BadIdentityError("its checksum does not match")
+            raise BadIdentityError("the identity file's checksum does not match its contents")
         if fields["format"] != FORMAT:
             raise UnknownFormatError(
                 f"it has format {fields['format']}; this version supports format {FORMAT}"

@@ -76,7 +76,10 @@ class Item:
 
 
 def inspect(disk: Disk, directory: Path) -> Iterator[Item]:
-    """Yield the items of every file, in file name order. Raises OSError if the directory cannot be read."""
+    """Yield what a data directory's files contain, such as log entries and damaged regions.
+
+    Files are read in name order. Raises OSError if the directory cannot be read.
+    """
     names = disk.list_directory(directory)
     segments = [segment_name(first) for first in first_indexes(names)]
     for name in names:

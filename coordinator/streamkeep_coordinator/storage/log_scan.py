@@ -4,13 +4,14 @@ A *torn tail* is the remainder of an unacknowledged write after a crash, and is 
 *corruption*, and is raised with its file and byte position:
 
 - a bad frame in the newest segment, followed by proof that it was flushed (frame.py);
-- a bad frame in an older segment, if an entry is missing before the next segment starts (whatever follows
-  a segment's last entry is repeated in the next START frame);
+- a bad frame in an older segment, if an entry is missing before the next segment starts (damage after
+  a segment's last entry is harmless, because the next segment's header repeats that state);
 - a bad first frame, because segments are created atomically;
 - non-consecutive entries, within or between segments, or a decreasing term.
 
-The *tail* consists of the valid frames after the newest segment's last seal. They may exist only in the page
-cache, perhaps after a failed flush, so they are rewritten before they are trusted.
+The *tail* consists of the valid frames after the newest segment's last seal (a frame written after each
+flush). They may exist only in the page cache, perhaps after a failed flush, so they are rewritten before they
+are trusted.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ from streamkeep_coordinator.storage.segment import (
 from streamkeep_coordinator.storage.snapshots import SnapshotId
 
 MAX_SEGMENT_BYTES = 144 * MIB
-"""No version has ever written a larger segment."""
+"""A segment file larger than this is treated as corrupt, because no version has ever written one."""
 
 
 @dataclass(frozen=True, slots=True)

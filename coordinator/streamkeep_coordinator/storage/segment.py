@@ -1,13 +1,13 @@
-"""The names and START frames of log segment files. This module is pure.
+"""The names and header (START) frames of log segment files. This module is pure.
 
 A segment is named after the index of its first entry, and is created atomically (written to a temporary file,
 flushed and renamed). Its START frame records the preceding entry, the hard state at that time and the log's
 *generation*. The generation increases whenever the log is truncated or replaced, so START frames alone
-identify obsolete data, even after a crash partway through the change.
+identify obsolete data, even after a crash partway through the change:
 
-  An entry at or after the first of a segment of a higher generation is obsolete. So is a segment that follows
-  one of a higher generation, and everything before a segment whose START says `replaces`, which follows a
-  snapshot.
+- An entry is obsolete if a segment of a higher generation starts at or before its index.
+- A segment is obsolete if it follows a segment of a higher generation.
+- Installing a snapshot creates a segment with the `replaces` flag. All segments before that one are obsolete.
 
 Segments written before version 0.1.0 have no START frame and count as generation 0.
 """

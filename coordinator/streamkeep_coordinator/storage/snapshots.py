@@ -1,8 +1,9 @@
 """Snapshot files, which store the image at an index in chunks to avoid one huge message.
 
 A snapshot is written to a temporary file, flushed and renamed, so a file with its final name is complete.
-Each chunk has a checksum, and a seal ends the file. Only the latest snapshot is kept. A snapshot received
-from another coordinator has a different suffix, and takes effect once the log continues from it (storage.py).
+Each chunk has a checksum, and an end marker (a seal frame) closes the file. Only the latest snapshot is kept.
+A snapshot received from another coordinator has a different suffix, and takes effect only once a log segment
+has been created that starts right after the snapshot's index (storage.py).
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ class SnapshotWriter:
         self._file = _ChunkFile(disk, directory / snapshot_id.file_name, snapshot_id)
 
     def add(self, chunk: bytes) -> None:
-        """Append a serialized MetadataSnapshot."""
+        """Append one chunk: a serialized MetadataSnapshot message that holds part of the image."""
         self._file.add(chunk)
 
     def finish(self) -> None:
@@ -152,7 +153,10 @@ def remove_older(disk: Disk, directory: Path, snapshot_id: SnapshotId) -> None:
 
 
 def remove_others(disk: Disk, directory: Path, counts: Path | None) -> None:
-    """Remove all snapshot files, including unfinished ones, except the file at the path `counts`."""
+    """Remove all snapshot files, including unfinished ones, except the current one.
+
+    `counts` is the path of the snapshot to keep, or None to keep none.
+    """
     for name in disk.list_directory(directory):
         if name.startswith("snapshot-") and directory / name != counts:
             disk.remove_file(directory / name)

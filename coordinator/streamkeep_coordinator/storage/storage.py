@@ -1,5 +1,9 @@
 """A coordinator's persistent state: the log, the latest snapshot, the hard state and durability marks.
 
+A *mark* records in a separate file how much of the log is durable. A *seal* is a frame appended to the log
+after each flush, and also ends a snapshot. The log's *generation* increases whenever the log is truncated or
+replaced, and is stored in each segment's header (its START frame).
+
 `recover` either returns everything that was ever durable, or raises CorruptFileError with the file and byte
 position. The caller then quarantines the files and starts with a new directory id (directory.py). Nothing is
 repaired by guessing.
@@ -95,7 +99,8 @@ class Storage:
     def recover(self) -> Recovered:
         """Repair any interrupted write and return the durable state.
 
-        Raises CorruptFileError, without changing anything, if the log or marks are damaged.
+        Raises CorruptFileError, without changing anything, if the log is damaged, or the file that records
+        how much of the log is durable.
         """
         self._disk.sync_directory(self._directory)  # a visible rename may not be durable yet
         scan, found = self._read()

@@ -23,7 +23,10 @@ from streamkeep_proto.v1.raft_pb2 import RaftEntry
 
 SEGMENT_BYTES = 16 * MIB
 MAX_FLUSH_BYTES = 32 * MIB
-"""Larger writes are flushed in parts of whole entries. A segment exceeds its size by at most one part."""
+"""A write to the log is split between entries, and flushed, each time it reaches this many bytes.
+
+This bounds how far one large write can take a segment beyond its target size.
+"""
 
 
 class Wal:

@@ -108,7 +108,9 @@ class _Altering:
         if item.leader_epoch < current.leader_epoch:
             raise FencedLeaderEpochError(f"{name} is already at leader epoch {current.leader_epoch}")
         if item.leader_epoch > current.leader_epoch:
-            raise UnknownLeaderEpochError(f"{name} is still at leader epoch {current.leader_epoch}")
+            raise UnknownLeaderEpochError(
+                f"{name} is still at leader epoch {current.leader_epoch}, but the request names a later one"
+            )
         if current.leader != self._broker_id:
             raise NotLeaderError(f"the leader of {name} is now broker {current.leader}")
         if item.partition_epoch != current.partition_epoch:

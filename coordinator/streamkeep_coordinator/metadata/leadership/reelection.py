@@ -37,7 +37,7 @@ def reelect_partitions_of(
     """Return the records that update the leaders and ISRs of a broker's partitions after its state changes.
 
     `rebooted` means that the broker may have lost unflushed data. If `topic_ids` is given, only those topics
-    are updated. `only_led` skips changes that would leave a partition without a leader.
+    are updated. With `only_led`, a partition is changed only if it has a leader afterwards.
     """
     settling = _Reelection(image, leaving, rebooted=broker_id if rebooted else 0, only_led=only_led)
     topics = image.topics_of(broker_id)

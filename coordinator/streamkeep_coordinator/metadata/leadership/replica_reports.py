@@ -71,7 +71,9 @@ def _check(found: Found, broker_id: int, report: ReplicaReport) -> None:
     if broker_id not in partition.replicas:
         raise ReplicaNotAvailableError(f"broker {broker_id} has no replica of {found.name}")
     if report.partition_epoch != partition.partition_epoch:
-        raise StalePartitionEpochError(f"{found.name} is at partition epoch {partition.partition_epoch}")
+        raise StalePartitionEpochError(
+            f"{found.name} is at partition epoch {partition.partition_epoch}, but the report names another"
+        )
     if not report.damaged and (partition.leader or broker_id in partition.isr + partition.elr):
         raise ElectionNotNeededError(
             f"{found.name} is not waiting for broker {broker_id} to report its log end offset"
@@ -96,11 +98,11 @@ def _without(image: ClusterImage, found: Found, broker_id: int) -> LeaderAndIsr 
 
 
 def _waiting_for_all(found: Found, broker_id: int) -> LeaderAndIsr | None:
-    """Return the partition's state after its last in-sync or eligible replica reports that it is empty.
+    """Return a leaderless state in which the partition waits for all replicas to report their log ends.
 
-    The new state has no leader, and all replicas must report their log end offsets before one is elected.
-    Returns None, for no change, if the replica on `broker_id` is not the last such replica, if the partition
-    has no other replica, or if the topic allows unclean elections.
+    This is for when the replica on `broker_id` has lost its data and was the only one in the ISR and ELR.
+    Returns None, for no change, if the ISR and ELR have any other makeup, if the partition has no other
+    replica, or if the topic allows unclean elections.
     """
     partition = found.partition
     is_last = partition.isr + partition.elr == (broker_id,)

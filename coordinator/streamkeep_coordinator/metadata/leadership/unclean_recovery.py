@@ -82,7 +82,10 @@ class UncleanRecovery:
             waiting.reports[broker_id] = _Report(broker_epoch, reach)
 
     def reach(self, image: ClusterImage, partition: PartitionImage) -> dict[int, LogReach]:
-        """Return the log ends of the live replicas that have reported at the current partition epoch."""
+        """Return how far each live replica's log reaches (last epoch and log end offset), by broker id.
+
+        Only replicas that have reported at the current partition epoch are included.
+        """
         waiting = self._waiting.get((partition.topic_id, partition.partition))
         if waiting is None or waiting.partition_epoch != partition.partition_epoch:
             return {}
@@ -174,7 +177,8 @@ def elect_winners(image: ClusterImage, winners: Mapping[Key, Winner]) -> Decisio
 def _winner(image: ClusterImage, partition: PartitionImage, waiting: _Waiting) -> int:
     """Return the broker whose replica has the longest log among the partition's last ISR and ELR members.
 
-    Returns 0 if one of them has not reported its log end offset yet, or if that broker is not live.
+    Returns 0 if any of those members has yet to report its log end offset, or if the broker with the longest
+    log is not live.
     """
     if partition.partition_epoch != waiting.partition_epoch:
         return 0

@@ -33,9 +33,10 @@ def candidates(image: ClusterImage) -> list[BrokerImage]:
 
 
 def fenced_candidates(image: ClusterImage) -> list[BrokerImage]:
-    """Return the fenced brokers that can accept a replica when they return: not drained and with a directory.
+    """Return the fenced brokers that can accept a replica when they return.
 
-    Their free space is ignored, because it may have changed by then.
+    Such a broker has a log directory and is not being emptied for removal. Its free space is ignored, because
+    that may change before it returns.
     """
     return [
         broker
@@ -83,7 +84,10 @@ class Placement:
         self._topic_leaders: Counter[int] = Counter()
         self._topic_replicas: Counter[int] = Counter()
         self._successors: Counter[tuple[int, ...]] = Counter()
-        """Counts each pair of a leader and its first follower, which takes over if the leader fails."""
+        """Counts the topic's partitions by their first two replicas: the leader and its likely successor.
+
+        Placement prefers rare pairs, so that a failed broker's leaderships spread over many brokers.
+        """
         for partition in existing:
             self._topic_leaders[partition.replicas[0]] += 1
             self._successors[partition.replicas[:2]] += 1
@@ -154,7 +158,8 @@ class Placement:
         if not 1 <= replication_factor <= able:
             raise InvalidReplicationFactorError(
                 f"a replication factor of {replication_factor} needs {replication_factor} brokers that can "
-                f"accept a replica, but the cluster has {able}, including those that are down"
+                f"accept a replica, but the cluster has {able}, even counting those that are temporarily "
+                "down"
             )
 
     def _placed(self, chosen: list[BrokerImage]) -> Placed:

@@ -134,7 +134,7 @@ def _each(
 ) -> Iterator[ReassignmentOutcome]:
     """Call `act` for each partition, and yield its outcome or its error.
 
-    `act` must not add any record before it raises.
+    Nothing is rolled back after an error, so `act` must raise before it makes any metadata change.
     """
     for name, number in partitions:
         try:

@@ -123,7 +123,10 @@ def _only(partition: PartitionImage, replicas: Collection[int]) -> PartitionImag
 
 
 def _without(partition: PartitionImage, members: Collection[int]) -> PartitionImage:
-    """Return the partition with these brokers removed as leader and from the ISR, ELR and last members."""
+    """Return the partition with these brokers removed as leader and from the ISR and ELR.
+
+    They are also removed from `last_members`, the candidates for unclean recovery.
+    """
     return partition._replace(
         isr=tuple(each for each in partition.isr if each not in members),
         elr=tuple(each for each in partition.elr if each not in members),

@@ -24,9 +24,10 @@ from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
 
 
 def relocate_replicas(image: ClusterImage, broker_id: int, broker_epoch: int) -> Decision[int]:
-    """Assign new log directories to a broker's replicas whose directory is lost, as many as fit in one entry.
+    """Assign new log directories to a broker's replicas whose directory is lost.
 
-    The result is the number of replicas assigned. Repeat the command until it is 0.
+    One call handles as many replicas as fit in one metadata log entry, and its result is their number. Call
+    it again until the result is 0.
     """
     broker = current_broker(image, broker_id, broker_epoch)
     draft = Draft(image)
@@ -78,9 +79,10 @@ def record_unclean_leader(
 
 
 def _relocated(partition: PartitionImage, placed: PartitionImage) -> MetadataRecord:
-    """Return the record that changes `partition` to `placed`.
+    """Return the metadata record that moves a replica of `partition` off a lost log directory.
 
-    The leader epoch increases so that acknowledgements from a lost replica no longer count.
+    `placed` is the partition with the new directory assigned. The leader epoch increases so that
+    acknowledgements for data in the lost directory no longer count.
     """
     after = placed._replace(
         leader_epoch=partition.leader_epoch + 1, partition_epoch=partition.partition_epoch + 1
