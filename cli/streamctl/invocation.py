@@ -22,7 +22,8 @@ from streamctl.context_file import SECURITY_OPTIONS, config_path, read_contexts
 from streamctl.errors import CommandError
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
-"""The addresses at which `dev` starts coordinators. An unused port refuses connections immediately."""
+"""The addresses at which `streamctl dev` starts up to three coordinators. If fewer are running, the extra
+addresses cause no delay, because an unused local port refuses connections immediately."""
 BOOTSTRAP_VARIABLE = "STREAMKEEP_BOOTSTRAP"
 CONTEXT_VARIABLE = "STREAMCTL_CONTEXT"
 REQUEST_TIMEOUT_S = 5.0
@@ -284,12 +285,12 @@ def cluster_options(function: F) -> F:
 
 
 def list_options(function: F) -> F:
-    """Like `cluster_options`, with `-o name`."""
+    """Add the connection and output options to a command that lists things. `-o name` prints only names."""
     return _connection_options(names_output_option(debug_option(function)))
 
 
 def rows_options(function: F) -> F:
-    """Like `cluster_options`, with `-o csv`."""
+    """Add the connection and output options to a command that prints rows. The formats include `-o csv`."""
     formats = Output((*OUTPUTS, "csv"))
     option = _option("-o", "--output", type=formats, callback=_store_output, is_eager=True, help=_OUTPUT_HELP)
     return _connection_options(option(debug_option(function)))

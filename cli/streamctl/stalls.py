@@ -20,9 +20,8 @@ class Stall:
         self._state: tuple[int, ...] = ()
 
     def is_over(self, *state: int) -> bool:
-        """Record the operation's current progress, and return whether it has been unchanged for longer than
-        the timeout.
-        """
+        """Record the operation's progress as `state`, and return whether the wait for it is over because
+        `state` has not changed for longer than the timeout."""
         if state != self._state:
             self._state, self._changed_s = state, self._clock.monotonic()
         return self._clock.monotonic() - self._changed_s > self._timeout_s

@@ -74,9 +74,7 @@ class Session:
     """The outcome of the last action, to show on the next page."""
     scope: Scope = field(default_factory=Scope)
     scope_time_s: float | None = None
-    """The time of the cluster snapshot for which `scope`, the parts of the cluster that this user may see,
-    was determined.
-    """
+    """The time of the cluster metadata from which this user's visible resources (`scope`) were computed."""
     last_pages: Recent[tuple[float, dict[str, Any]]] = field(default_factory=lambda: Recent(8))
     """The time and data of recent pages by URL, to show while the cluster is unreachable."""
 
@@ -134,10 +132,10 @@ class Sessions:
 
 
 class OneTimeLink:
-    """The secret link that gives access to a console that has no login form.
+    """The secret URL that logs a user in to a console that has no login form.
 
-    Each link works only once, because other users of the machine can read it in the browser's command line.
-    When it has been used, `announce` is called with a new link.
+    The URL is passed to the browser as a command-line argument, where other users of the machine could see
+    it. It therefore works only once. After each use, `announce` is called with a new URL.
     """
 
     def __init__(self, origin: str, announce: Callable[[str], None]) -> None:

@@ -96,7 +96,8 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The cluster at `time_s`. `held_back` lists the partitions that have an open transaction."""
+    """The cluster's state at `time_s`. `held_back` lists the partitions in which an open transaction holds
+    back read-committed consumers."""
 
     time_s: float
     brokers: Sequence[BrokerInfo] = ()

@@ -92,7 +92,8 @@ def _of_partitions(snapshot: Snapshot) -> Iterator[Finding]:
 
 
 def topic_states(snapshot: Snapshot) -> dict[str, Shown]:
-    """Return a cell for each topic that shows its worst partition's state. Worse states sort last."""
+    """Return each topic's entry for the console's state column, which shows the state of the topic's worst
+    partition. Worse states sort last."""
     states = defaultdict(lambda: Shown("ok", 0, tone="good"))
     for rank, (state, (tone, *_)) in enumerate(reversed(_PARTITION_STATES.items()), 1):
         for problem in snapshot.problems:

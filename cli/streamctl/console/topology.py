@@ -1,6 +1,6 @@
 """Lays out the topology of a Streams application for drawing, with one column for each depth. Pure.
 
-The nodes and edges are read from the Mermaid flowchart that every release stores with an application.
+The nodes and edges are read from the Mermaid flowchart that each application stores in the cluster.
 """
 
 from __future__ import annotations

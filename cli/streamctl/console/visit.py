@@ -113,7 +113,7 @@ class Visit:
 
     @property
     def is_fragment(self) -> bool:
-        """Whether a script made the request, rather than the browser's navigation."""
+        """Whether the page's script (htmx) is requesting a fragment of HTML, rather than a whole page."""
         return "hx-request" in self.request.headers
 
     def text(self, name: str) -> str:

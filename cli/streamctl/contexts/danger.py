@@ -37,7 +37,8 @@ def confirm_change(invocation: Invocation, question: str, *, yes: bool) -> None:
 
 
 def warn_of(invocation: Invocation, target: Target) -> None:
-    """Warn once about misspelled keys in the context file and, on a terminal, about a dangerous context."""
+    """Warn once about misspelled keys in the context file. On a terminal, also show the name of the current
+    context (a saved cluster connection) if the user has marked it as dangerous."""
     if target.context is None or invocation.is_warned:
         return
     invocation.is_warned = True

@@ -44,7 +44,8 @@ def _cached_view(
     schema_registry_token_file: str | None = None,
     schema_registry_ca_file: str | None = None,
 ) -> Serializer[bytes]:
-    """Create one serializer for each set of options, so that the console fetches each schema only once."""
+    """Return a JsonView, which decodes records to JSON using the given schema registry. It is cached for each
+    set of options, so that the console fetches each schema only once."""
     try:
         from streamkeep.serializers.registry import JsonView, RegistrySerializer
     except ModuleNotFoundError as error:

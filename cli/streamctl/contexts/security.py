@@ -67,9 +67,8 @@ def _merged(sources: Sequence[Mapping[str, str]]) -> dict[str, str]:
     comes from the first source that has one. The password comes from the first source that has one and does
     not name a different user.
 
-    If there is no user name, a password is still kept unless its source ranks below the identity's. The
-    missing user name is then reported as an error, and the command does not silently run under another
-    identity.
+    A password without a user name is kept, unless an earlier source has an identity. Keeping it makes the
+    command fail with an error, instead of silently running under another identity.
     """
     options = {
         name: value for name, value in ChainMap(*map(dict, sources)).items() if name not in CREDENTIAL_OPTIONS

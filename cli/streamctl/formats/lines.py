@@ -97,8 +97,9 @@ class LineReader:
 class LineRows:
     """A RowsReader for lines that hold a value or, with a separator, a key and a value.
 
-    `max_record_bytes` limits a record's size in a batch, and must exceed the chunk size. `crlf` strips a
-    carriage return before the newline. `without_separator` counts the lines that lacked the separator.
+    `max_record_bytes` limits a record's size in a batch. It must exceed the size of the chunks in which the
+    input is read. `crlf` strips a carriage return before the newline. The `without_separator` attribute
+    counts the lines that lacked the separator.
     """
 
     noun = "line"

@@ -13,8 +13,8 @@ Headers = Sequence[tuple[str, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Matcher:
-    """Matches a record if every given expression is found in its key, its value, or a header written as
-    `name=value`, respectively. A null key or value never matches.
+    """Filters records with up to three regular expressions, all of which must be found: `key` in the key,
+    `value` in the value, and `header` in a header written as `name=value`. A null key or value never matches.
     """
 
     key: re.Pattern[bytes] | None = None

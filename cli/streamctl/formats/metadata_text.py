@@ -23,7 +23,8 @@ def item_line(item: Item) -> str:
 
 
 def item_fields(item: Item, *, with_records: bool) -> dict[str, object]:
-    """Return an item's JSON fields, with record counts by kind and, optionally, the records as `content`."""
+    """Return the JSON fields for one item of a coordinator's metadata files, such as a log entry or a
+    snapshot. Its metadata records are counted by kind, and `with_records` also lists them as `content`."""
     fields: dict[str, object] = {"file": item.file, "byte": item.byte, "size": item.size, "kind": item.kind}
     if item.identity is not None:
         return fields | _identity_fields(item.identity)

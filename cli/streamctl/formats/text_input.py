@@ -7,9 +7,8 @@ from codecs import IncrementalDecoder, getincrementaldecoder
 from streamkeep_common.text_files import UTF8, is_part_of_mark, mark_of
 
 _HALVES = "surrogatepass"
-"""The codec error handler that lets unpaired UTF-16 surrogates through, so that the parser can report the
-line that has them.
-"""
+"""The codec error handler that accepts half of a UTF-16 surrogate pair. Decoding then succeeds, and the
+parser can later report the invalid character with its line number."""
 
 
 class TextInput:
@@ -32,7 +31,7 @@ class TextInput:
         return chunk if self._decoder is None else self._decoder.decode(chunk).encode(errors=_HALVES)
 
     def end(self) -> bytes:
-        """Return any buffered bytes of an incomplete mark or character."""
+        """Return the bytes left over at the end of the input: an incomplete byte order mark or character."""
         held = self._beginning or b""
         return held if self._decoder is None else self._decoder.getstate()[0]
 

@@ -91,7 +91,8 @@ async def diagnose_group(cluster: Cluster, name: str) -> Diagnosis:
 
 
 def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction] = ()) -> list[Problem]:
-    """Return the causes found. An empty list means that the group is progressing or has caught up."""
+    """Return the reasons why a consumer group is not making progress. The list is empty if the group is
+    progressing or has caught up."""
     return [
         *_of_members(view, now_ms),
         *_of_processing(view),

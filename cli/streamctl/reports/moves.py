@@ -17,9 +17,8 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class MoveProgress:
-    """A move in progress. `total_bytes` is the size of the leader's log times the number of brokers that copy
-    it. Both sizes are 0 if the leader did not report its size.
-    """
+    """The progress of a partition reassignment. `total_bytes` is the size of the leader's log times the
+    number of brokers that copy it. It and `copied_bytes` are 0 if the leader did not report its size."""
 
     move: Reassignment
     copied_bytes: int

@@ -160,9 +160,8 @@ def workers_table(info: QueueInfo) -> Table:
 
 
 def jobs_table(view: QueueView) -> Table:
-    """Return a table of the queue's oldest job, and of the jobs that block the most others with the same
-    key.
-    """
+    """Return a table of the queue's oldest job and its worst blocking jobs. A job blocks the later jobs that
+    have the same key."""
     rows = [_job_row(view, "oldest", view.info.oldest)] if view.info.HasField("oldest") else []
     rows += [_job_row(view, "blocking", each) for each in view.info.blocking]
     return Table(("JOB", "PARTITION", "OFFSET", "AGE", "FAILURES", "LOSSES", "BLOCKS", "WORKER"), rows)

@@ -30,7 +30,8 @@ class Search:
         self._newest: deque[Sequence[int]] = deque()
         self._held = 0
         self.start = max(log_start, end - count)
-        """The start of the range to read next. Once the search is done, its result."""
+        """The first offset of the next range to read. Once `is_done` is set, this is the offset at which the
+        partition's last `count` records start."""
         self.stop = end
         self.is_done = self.start in (log_start, end)
 
@@ -42,9 +43,9 @@ class Search:
             self._held -= len(self._newest.popleft())
 
     def end_round(self) -> None:
-        """Call after reading from `start` to `stop`. Either ends the search, or selects an earlier range to
-        read.
-        """
+        """Finish one step of the backward search for a partition's last N records. Call this after reading
+        the offsets from `self.start` to `self.stop`. It either sets `is_done`, or moves that range further
+        back."""
         if self._held >= self._missing:
             self.start, self.is_done = self._newest[0][self._held - self._missing], True
             return

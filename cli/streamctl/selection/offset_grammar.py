@@ -1,12 +1,14 @@
 """The offset grammar of `consume -O`: where to start in each partition, and where to stop.
 
-    start | end        the log start; the end, for what comes from now on
+    start              the log start offset
+    end                the end of the log, so that only new records are read
     N                  an offset
     -N                 the last N records of each partition
     @TIME              the first record at or after a time: ms since 1970, 2013-01-31, 2013-01-31T08:00:00Z,
                        or before now: @-90s, @-1h30m, @-2d. A date or duration may stand alone: 1h30m.
-                       A time of day needs its day: 14:30 would be a range
     A:B                from A up to, not including, B; either may be left out (start, end)
+
+A time of day needs a date, because 14:30 alone would mean the offsets from 14 to 30.
 
 This module is pure: it takes the current time and returns positions, which the caller looks up.
 """
@@ -53,7 +55,8 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A position in every partition. `value` is an offset, a record count, or ms since 1970-01-01 UTC."""
+    """A start or stop position that the user gave, to be resolved to an offset in each partition. `kind` says
+    whether `value` is an offset, a number of records before the end, or a time in ms since 1970."""
 
     kind: Kind
     value: int = 0

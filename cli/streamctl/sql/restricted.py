@@ -66,7 +66,8 @@ class QueryResult(msgspec.Struct, frozen=True, tag=True):
 
 
 def child_environment() -> dict[str, str]:
-    """Return the environment for a child that works for one user. It has none of this process's secrets."""
+    """Return the environment for a subprocess that runs a console user's query or search. It contains none of
+    this process's secrets."""
     return {name: os.environ[name] for name in _INHERITED if name in os.environ} | _SMALL_FOOTPRINT
 
 
@@ -82,7 +83,7 @@ async def run_query(
     on_progress: Callable[[int], None] | None = None,
     registry: Mapping[str, str] | None = None,
 ) -> QueryResult:
-    """Run one SELECT, DESCRIBE or SUMMARIZE. Cancelling the call kills the child. Raises CommandError.
+    """Run one SELECT, DESCRIBE or SUMMARIZE in a subprocess, which cancelling kills. Raises CommandError.
 
     `security` has the options of `ClientSecurity.from_options`. `memory_bytes` is DuckDB's limit, beyond
     which it spills to disk. `on_error` is that of `TopicTable`. `on_progress` receives the number of records

@@ -49,7 +49,8 @@ def _cell(text: str | None, *, spreadsheet: bool) -> str:
 
 
 def json_lines(names: Sequence[str], rows: Iterable[Row], *, prefix: str = "") -> str:
-    """Return a JSON object for each row, whose cells are JSON already. NaN and infinities become strings."""
+    """Return one line with a JSON object for each row. Each cell must already be JSON text, except that a
+    bare NaN or infinity is accepted and put in quotes."""
     labels = [json.dumps(name, ensure_ascii=False) + ": " for name in _unique(names)]
     objects = (
         ", ".join(label + (cell or "null") for label, cell in zip(labels, row, strict=True)) for row in rows

@@ -60,7 +60,7 @@ class Options:
     max_spill_bytes: int = 4 * GIB
     """The limit on the temporary files that DuckDB writes when a query exceeds its memory.
 
-    It applies only to a restricted session.
+    It applies only if `is_restricted` is set, as it is for queries from the web console.
     """
 
 
@@ -169,7 +169,10 @@ class Session:
     def _check_case(self, topic: str, sql: str) -> None:
         for other in self._topics:
             if other != topic and other.lower() == topic.lower() and re.search(_word(other), sql):
-                raise CommandError(f"SQL ignores case, so one query cannot use both {topic} and {other}")
+                raise CommandError(
+                    f"SQL ignores case, so one query cannot use both {topic} and {other}; these topic "
+                    "names differ only in case, so query them separately"
+                )
 
     def _open(self, topic: str, sql: str) -> duckdb.DuckDBPyRelation | None:
         """Create the views through which the SQL statement can read a topic, inferring the topic's columns

@@ -14,7 +14,7 @@ LEAST = 20
 
 
 class HelpFormatter(click.HelpFormatter):
-    """Extends click's formatter to terminals under 60 columns; click assumes at least 50."""
+    """A help formatter that also fits narrow terminals. Click's own never wraps to fewer than 50 columns."""
 
     def __init__(
         self, indent_increment: int = 2, width: int | None = None, max_width: int | None = None

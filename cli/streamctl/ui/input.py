@@ -35,8 +35,8 @@ async def read_chunks(descriptor: int) -> AsyncIterator[bytes]:
 async def _readable(descriptor: int) -> None:
     """Wait until a pipe, terminal or socket has data to read. For a regular file, return immediately.
 
-    The event loop watches the descriptor only during this call. A full pipe therefore uses no CPU while the
-    command is waiting for the cluster.
+    The event loop watches the descriptor only during this call. Otherwise unread input would wake the loop
+    constantly while the command is waiting for the cluster.
     """
     loop, readable = asyncio.get_running_loop(), asyncio.Event()
     try:

@@ -14,7 +14,8 @@ PIECE_BYTES = select.PIPE_BUF
 async def write_out(data: bytes) -> None:
     """Write to stdout unbuffered, so that output appears immediately and a closed pipe is detected.
 
-    It waits for room in the event loop, so it can be cancelled, leaving `data` partly written.
+    If stdout is full, this waits without blocking the event loop. Cancelling it may leave `data` partly
+    written.
     """
     try:
         descriptor = sys.stdout.fileno()

@@ -1,8 +1,9 @@
 """Adapts click's completion to the input and output formats of bash, zsh and fish.
 
-The candidate for `--set=durability=o` is `durability=os`. zsh and fish replace the whole word, so their
-scripts restore the `--set=` prefix. No space is added after a setting's `=`. bash splits words at `=` and `:`
-first, so it passes several words and expects only the text after the last split: `os`.
+The shells differ in how much of a word they replace. Suppose that the user has typed `--set=durability=o`,
+and click suggests `durability=os`. zsh and fish replace the whole word, so they need `--set=durability=os`.
+bash splits words at `=` and `:`, and replaces only the last piece, so it needs `os`. No shell should add a
+space after a setting's `=`.
 """
 
 from __future__ import annotations
@@ -182,6 +183,6 @@ class Fish(FishComplete):
 
 
 def register() -> None:
-    """Replace click's completion classes with these."""
+    """Replace click's completion classes for bash, zsh and fish with this module's."""
     for kind in (Bash, Zsh, Fish):
         add_completion_class(kind)

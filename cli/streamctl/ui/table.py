@@ -7,8 +7,8 @@ A table that is wider than the terminal is made to fit by the first of these ste
 3. Hide columns, and name them below the table.
 4. Print each row as a card of `COLUMN  value` lines, like psql's `\\x`.
 
-A few rows become cards before any column that is not marked optional is hidden. Words are never split, so
-paths and ids can be copied.
+A table with only a few rows is printed as cards rather than hide a column that is not marked optional. Words
+are never split, so paths and ids can be copied.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ def _read(role: str) -> list[dict[str, Any]]:
         with BUILT_IN.get(role, Path(role)).open("rb") as file:
             content = file.read(MIB + 1)
     except FileNotFoundError:
-        raise ValueError(f"it is neither a file nor one of {', '.join(BUILT_IN)}") from None
+        raise ValueError(f"the role is neither a file nor one of {', '.join(BUILT_IN)}") from None
     if len(content) > MIB:
         raise ValueError("the file is larger than 1 MiB")
     document = tomllib.loads(content.decode("utf-8-sig"))

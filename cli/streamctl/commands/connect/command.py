@@ -127,8 +127,10 @@ def run(
     streamctl connect run shop.toml
     streamctl connect run --once files path=in/ topic=orders
 
-    It resumes from the offsets stored under its name. Without a file or name=NAME, the name is derived from
-    the settings and the current directory. The exit code is 1 if a task is refused.
+    Give either a TOML file that defines the connector, or a connector type and its settings. The connector
+    resumes from the offsets stored under its name. If you give neither a file nor name=NAME, the name is
+    derived from the settings and the current directory. The exit code is 1 if a task stops on a permanent
+    error.
     """
     from streamctl.commands.connect import definitions, running
 
@@ -229,7 +231,8 @@ def list_connectors(invocation: Invocation, /, *, watch_s: float | None) -> None
 def status(invocation: Invocation, /, *, target: str, trace: bool, watch_s: float | None) -> None:
     """Show a connector's tasks, with their progress and errors.
 
-    The exit code is 10 if one is refused, retrying, stalled or unassigned.
+    The exit code is 10 if any task is retrying, stalled, unassigned or refused (stopped by a permanent
+    error).
     """
     from streamctl.commands.connect import control, views
 
@@ -259,8 +262,9 @@ def verify(
     streamctl connect verify shop
     streamctl connect verify mirror.toml
 
-    It supports the postgres source and the sql sink, changes nothing, and works while writes continue. For a
-    connector that was started by `run`, pass its file as NAME. The exit code is 10 if any key differs.
+    It supports the postgres source and the sql sink, changes nothing, and works while writes continue. If the
+    connector was started by `streamctl connect run`, pass its TOML file instead of its name. The exit code is
+    10 if any key differs.
     """
     from streamctl.commands.connect import verifying
 
@@ -309,7 +313,7 @@ def stop(invocation: Invocation, /, *, target: str) -> None:
 @pass_invocation
 @_connectors()
 def restart(invocation: Invocation, /, *, target: str) -> None:
-    """Restart a connector's tasks now, including those that were refused."""
+    """Restart a connector's tasks now, including those that stopped on a permanent error."""
     from streamctl.commands.connect import control
 
     control.restart(invocation, control.name_of(target))
@@ -324,10 +328,10 @@ def restart(invocation: Invocation, /, *, target: str) -> None:
 @pass_invocation
 @_connectors()
 def delete(invocation: Invocation, /, *, target: str, pairs: tuple[str, ...], force: bool, yes: bool) -> None:
-    """Delete a connector with its offsets and its state in the other system.
+    """Delete a connector, its offsets, and what it keeps in the external system, such as a replication slot.
 
-    Data that it has written is kept. For a connector started by `run`, pass its file as NAME, or its
-    connector and settings. Asks for confirmation on a terminal.
+    Data that the connector has written is kept. If it was started by `streamctl connect run`, give the same
+    arguments as you gave to that command. Asks for confirmation on a terminal.
     """
     from streamctl.commands.connect import control
 

@@ -94,7 +94,7 @@ def remove(
         if entry.runner and entry.has_delete_hook and definition is None and not force:
             raise CommandError(
                 f"'{name}' was started by `run`, so its settings are not stored; give its file or the "
-                "arguments of `run` in place of its name, or --force to leave its state in the other system",
+                "arguments of `run` in place of its name, or --force to skip cleaning up the external system",
                 ExitCode.USAGE,
             )
         return entry

@@ -56,16 +56,15 @@ def _definition_of(entry: Entry, *, trust: bool) -> Definition:
             note(f"Using the settings in {file}.")
             return definition
         raise CommandError(
-            f"'{name}' was started by `run`, so its settings are not stored; pass its file, or the arguments "
-            "of `run`, instead of its name",
+            f"'{name}' was started by `run`, so its settings are not stored; pass its file, or the "
+            "arguments that you gave to `streamctl connect run`, instead of its name",
             ExitCode.USAGE,
         )
     if not trust and not is_harmless(entry.definition):
         raise CommandError(
-            f"the stored settings of '{name}' could run code on this machine, or send its credentials to a "
-            "host that they name; "
-            f"pass the connector's file, or review them with `streamctl connect status {name} -o json` and "
-            "add --trust-settings",
+            f"the stored settings of '{name}' could run code on this machine, or send this machine's "
+            "credentials to another host; pass the connector's file, or review the settings with "
+            f"`streamctl connect status {name} -o json` and add --trust-settings",
             ExitCode.USAGE,
         )
     return entry.definition

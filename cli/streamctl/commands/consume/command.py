@@ -178,7 +178,7 @@ streamctl consume flights -g delays
 @cluster_options
 @pass_invocation
 def consume(invocation: Invocation, /, **asked: Any) -> None:
-    """Run the command; its help text is HELP."""
+    """Read records from topics and write them to the chosen output. `asked` holds the command's options."""
     from streamctl.ui.interrupts import run
 
     reading = ConsumeOptions(**asked)

@@ -37,8 +37,8 @@ PartitionCounts = Callable[[], Awaitable[Mapping[str, int]]]
 class PartitionDiscovery:
     """Polls the metadata for new partitions that match the user's selection and are not being read yet.
 
-    `found` maps those partitions to their log start offsets. `refresh` updates the client's metadata, so that
-    they can be assigned to the consumer.
+    The `found` attribute maps each new partition to its log start offset. The `refresh` callback must update
+    the client's metadata, which the consumer needs before it can be assigned a new partition.
     """
 
     def __init__(

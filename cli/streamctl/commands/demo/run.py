@@ -35,15 +35,14 @@ class Outcome:
     read: Sequence[bytes | None]
     broker_kill: BrokerKill
     joined_s: float | None
-    """How long the third member of the group waited for its first record."""
+    """How long a consumer that joined the demo's running group waited for its first record."""
     read_again: int = 0
-    """Departures delivered twice, because a member lost a partition before committing. They appear in `read`
-    only once.
-    """
+    """The number of records delivered twice, because a group member lost a partition before committing.
+    `read` lists each of them only once."""
 
     @property
     def missing(self) -> int:
-        """The number of departures that were sent but not read."""
+        """The number of records that the demo sent but did not read back."""
         return (Counter[bytes | None](self.sent) - Counter[bytes | None](self.read)).total()
 
     @property
@@ -53,7 +52,7 @@ class Outcome:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every departure was read exactly once, unchanged."""
+        """Whether every record that the demo sent was read exactly once, unchanged."""
         return not self.missing and not self.surplus
 
     @property

@@ -26,7 +26,7 @@ _SETTINGS = {"retention_bytes": "64MiB", "segment_bytes": "16MiB"}
 
 
 async def show_console() -> None:
-    """Run the demo until it is cancelled."""
+    """Start a temporary cluster with sample traffic, and serve the web console for it until cancelled."""
     async with temporary_cluster(RealClock()) as cluster:
         bootstrap = ",".join(cluster.coordinators)
         async with flowing(bootstrap), local_console("demo", bootstrap, ClientSecurity()):
@@ -40,7 +40,8 @@ async def show_console() -> None:
 
 @asynccontextmanager
 async def flowing(bootstrap: str) -> AsyncIterator[None]:
-    """Produce flights, with two consumer groups and a Streams application reading them."""
+    """Produce sample flight records for the demo, while two consumer groups and a Streams application read
+    them."""
     app = delays_app()
     async with Client(bootstrap) as client, Producer(client) as producer:
         admin = Admin(client)

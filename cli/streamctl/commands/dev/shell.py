@@ -59,7 +59,8 @@ def planned(
         count = coordinator_count(coordinators, present)
     except ValueError as error:
         raise click.UsageError(
-            f"{error}: start all of {store.data_dir}, or use another --data-dir"
+            f"{error}: start all the coordinators that have data in {store.data_dir}, or use another "
+            "--data-dir"
         ) from error
     _note_coordinator_count(present, count, is_explicit=coordinators is not None)
     base = first_port(known_ports) if port_base is None else port_base

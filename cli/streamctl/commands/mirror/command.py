@@ -89,12 +89,12 @@ def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
 @cluster_options
 @pass_invocation
 def status(invocation: Invocation, /, *, name: str, max_lag_s: float | None, watch_s: float | None) -> None:
-    """Show a link's topics, lag and errors. Connect to the link's destination.
+    """Show a mirror link's topics, lag and errors. Connect to the cluster that the link copies to.
 
-    A restore point is a consistent snapshot of the source's offsets. LAG is the age of the latest one whose
-    records have all been copied, so a failover loses nothing older. LAG keeps growing while the link is
-    stopped. HOLES counts the times that the source deleted records before they were copied, and CUTS the
-    times that a mirror was truncated or copied again.
+    LAG is the age of the latest restore point: a moment up to which all the source's records have been
+    copied. A failover loses nothing older. LAG keeps growing while the link is stopped. HOLES counts the
+    times that the source deleted records before they were copied. CUTS counts the times that a mirror topic
+    was truncated or copied again.
     """
     from streamctl.reports.mirrors import status_fields, status_tables
 
@@ -130,9 +130,10 @@ def _check_health(link: MirrorStatus, max_lag_s: float) -> None:
 @cluster_options
 @pass_invocation
 def delete(invocation: Invocation, /, *, name: str, delete_topics: bool, dry_run: bool, yes: bool) -> None:
-    """Delete what a stopped link has stored in its destination cluster.
+    """Delete what a stopped mirror link has stored in its destination cluster.
 
-    Promoted topics, copied group offsets and copied ACLs remain, and the source is not changed.
+    A link copies topics from a source cluster to a destination cluster. Copied group offsets and ACLs remain,
+    and so do topics that have been promoted (made writable). The source is not changed.
     """
     from streamctl.connection import ask
 

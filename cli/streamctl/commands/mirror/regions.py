@@ -58,11 +58,11 @@ def switchover(
     yes: bool,
     **options: Any,
 ) -> None:
-    """Move a link's writers to its destination, without losing a record.
+    """Move a mirror link's writers to its destination cluster, without losing a record.
 
-    The link must be running, and the consumers in the source must be stopped. Producers get READ_ONLY_TOPIC
-    from the moment the source is frozen; restart them with the destination's address. Afterwards, run the
-    link with --reverse. If the command is interrupted, run it again or use --cancel.
+    The link must be running, and the source's consumers must be stopped. The source's topics are frozen
+    (closed to writes), so producers get READ_ONLY_TOPIC; restart them with the destination's address. Then
+    run the link with --reverse to copy new records back. If interrupted, run this again or use --cancel.
 
     A Kafka source cannot be frozen, so its producers must be stopped too.
     """
@@ -147,10 +147,11 @@ def failback(invocation: Invocation, /, *, file: Path, reverse: bool, yes: bool,
 @click.option("--dry-run", is_flag=True, help="Only compare the clusters, and create no scratch topic.")
 @pass_invocation
 def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: Any) -> None:
-    """Check that a failover would work, without touching production data. Exits with 10 on any finding.
+    """Check that a failover would work, without touching production data. Exits with 10 on any problem.
 
-    The drill reads all records of the link's topics in both clusters, and compares them, their settings and
-    the groups' offsets. It then takes a scratch topic through a failover, a failback and a switchover.
+    FILE defines a mirror link, which copies topics between two clusters. The drill compares those topics'
+    records, settings and group offsets in both clusters. It then takes a scratch topic through a failover, a
+    failback and a switchover.
     """
     config = load_link(invocation, file, reverse=reverse)
     _check_not_kafka(config, "a drill")
@@ -161,7 +162,11 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
     for finding in report.findings:
         note(f"finding: {finding}")
     if report.findings:
-        raise CommandError(f"the drill has {counted(len(report.findings), 'finding')}", ExitCode.UNHEALTHY)
+        raise CommandError(
+            f"the drill has {counted(len(report.findings), 'finding')}: fix the problems listed above "
+            "before you rely on a failover",
+            ExitCode.UNHEALTHY,
+        )
     note("the drill has passed")
 
 

@@ -145,7 +145,8 @@ def plan_summary(moves: Sequence[PlannedMove], *, is_dry: bool) -> str:
 
 
 def check_plan(moves: Sequence[PlannedMove], *, only_final: bool = False) -> None:
-    """Raise CommandError if any move failed. With `only_final`, ignore retriable errors."""
+    """Raise CommandError if the cluster rejected any of these partition moves. If `only_final` is set,
+    rejections with a retriable error are ignored."""
     failed = [move for move in moves if move.is_final or (move.error is not None and not only_final)]
     if failed:
         first = failed[0].outcome

@@ -102,7 +102,9 @@ def _number(value: object) -> int:
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise TypeError(f"{json.dumps(value)} is not a name")
+        raise TypeError(
+            f"{json.dumps(value)} is not a name; topics and log directories must be given as strings"
+        )
     return value
 
 

@@ -53,7 +53,8 @@ class RetentionWatch:
         self._retention_ms[topic.name] = retention_ms(topic)
 
     def warning(self, topic: str, rows: Rows) -> str | None:
-        """Return the warning, if any, for records that are about to be sent to `topic`."""
+        """Return a warning if `rows` have timestamps so old that `topic` would soon delete them, else
+        None."""
         if rows.timestamps_ms is None:
             return None
         if not self._has_asked and (question := _unit_question(rows, rows.timestamps_ms)):

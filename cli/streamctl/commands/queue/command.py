@@ -234,7 +234,10 @@ def dead(invocation: Invocation, /, *, name: str, limit: int) -> None:
 @cluster_options
 @pass_invocation
 def redrive(invocation: Invocation, /, *, name: str, until: int | None) -> None:
-    """Deliver the dead letters again as new jobs. Other readers of the topic see no duplicates."""
+    """Deliver a queue's dead letters (jobs that failed for good) again as new jobs.
+
+    Nothing is written to the queue's topic, so its other consumers do not see these records twice.
+    """
     from streamctl.connection import ask
 
     count = ask(invocation, lambda cluster: cluster.admin.redrive_queue(name, until=until))

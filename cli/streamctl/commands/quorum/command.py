@@ -121,7 +121,8 @@ def transfer(invocation: Invocation, /, *, number: int | None) -> None:
     active = f"Coordinator {changed.active_id}" if changed.active_id else "No coordinator"
     if number not in (None, changed.active_id):
         raise CommandError(
-            f"{active} is active; the transfer to {number} did not succeed, so try again",
+            f"{active} is active as the quorum's leader; the transfer to {number} did not succeed, so "
+            "try again",
             ExitCode.UNAVAILABLE,
         )
     note(f"{active} is active.")

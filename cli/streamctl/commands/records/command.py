@@ -42,10 +42,11 @@ def records() -> None:
 @cluster_options
 @pass_invocation
 def count(invocation: Invocation, /, *, names: tuple[str, ...], start: str, stop: str) -> None:
-    """Count the records in the named partitions, or in all, from their offsets and without reading them.
+    """Count the records in the named topics or partitions. By default, count all topics.
 
-    A partition that is compacted or has transactions is read, because it has fewer records than offsets.
-    Records of aborted transactions do not count, and counting stops at the first open transaction.
+    The count normally comes from the offsets alone. A partition that is compacted or has transactions has
+    fewer records than offsets, so it has to be read. Records of aborted transactions do not count, and
+    counting stops at the first open transaction.
 
     \b
     streamctl records count flights

@@ -53,7 +53,10 @@ def dump(invocation: Invocation, /, *, data_dir: Path, records: bool) -> None:
         raise click.UsageError(f"{data_dir} contains no coordinator data")
     if damaged:
         regions = counted(damaged, "damaged region")
-        raise CommandError(f"{data_dir} has {regions}; a coordinator that detects this damage restarts empty")
+        raise CommandError(
+            f"{data_dir} has {regions}; a coordinator that detects this damage restarts empty, and must "
+            "copy the metadata from the other coordinators"
+        )
 
 
 def _write(invocation: Invocation, item: Item, *, with_records: bool) -> None:
@@ -106,8 +109,8 @@ def recover(
     """
     if not force_new_cluster:
         raise click.UsageError(
-            "this creates a new cluster from one coordinator's data, and loses any changes that "
-            "only the others had; pass --force-new-cluster if they are permanently lost"
+            "this creates a new cluster from one coordinator's data, and loses any changes that only "
+            "the others had; pass --force-new-cluster if the other coordinators are permanently lost"
         )
     planned = _recover(data_dir, address, dry_run=True)
     _show(invocation, planned)

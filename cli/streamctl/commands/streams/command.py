@@ -113,10 +113,10 @@ def show(invocation: Invocation, /, *, target: str, mermaid: bool) -> None:
 @cluster_options
 @pass_invocation
 def lag(_invocation: Invocation, /, *, target: str, watch_s: float | None) -> None:
-    """Show an application's lag, as `group lag` does for its consumer group.
+    """Show a Streams application's lag, as `group lag` does for its consumer group.
 
-    APP is its name or MODULE:APP. In topics that end with .keyed, each record holds many of the application's
-    records.
+    Give the application's name, or MODULE:APP. Internal topics that end with .keyed pack many of the
+    application's records into one, so their lag understates the work that is left.
     """
     click.get_current_context().invoke(group_lag, name=app_name(target), watch_s=watch_s)
 
@@ -135,9 +135,9 @@ def reset(
 ) -> None:
     """Drop the state and offsets of a stopped application, so that it starts from the beginning.
 
-    APP is its name or MODULE:APP. Input and output topics are kept, so results are written a second time.
-    With --step, the offsets are kept too, and those steps restart from there with empty state. Asks for
-    confirmation on a terminal.
+    Give the application's name, or MODULE:APP. Input and output topics are kept, so results are written a
+    second time. With --step, only the named steps lose their state, and the application resumes from its
+    committed offsets. Asks for confirmation on a terminal.
     """
     name = app_name(target)
     from streamctl.connection import ask
@@ -148,7 +148,7 @@ def reset(
         known = sorted({each.step for each in about.internal.values()})
         if unknown := [step for step in steps if step not in known]:
             raise CommandError(
-                f"'{name}' has no step '{unknown[0]}'; it has {', '.join(known) or 'no state'}",
+                f"'{name}' has no step '{unknown[0]}'; it has {', '.join(known) or 'no stateful steps'}",
                 ExitCode.NOT_FOUND,
             )
         return await Registry(cluster.client, name).reset(about, steps, validate_only=validate_only)

@@ -88,7 +88,12 @@ class Pool:
         while (exit_code := await self._collect_reports(child)) != 0 and not self._is_stopping:
             exited, now_s = f"{child.pid} ended with status {exit_code}", RealClock.monotonic()
             if len(self._restarts_s) == _MAX_RESTARTS and now_s - self._restarts_s[0] < _RESTART_WINDOW_S:
-                self._fail(CommandError(f"process {exited}, after {_MAX_RESTARTS} others within a minute"))
+                self._fail(
+                    CommandError(
+                        f"process {exited}, after {_MAX_RESTARTS} others within a minute had also failed, "
+                        "so it is not restarted; check the output above for the cause"
+                    )
+                )
                 return
             self._restarts_s.append(now_s)
             child = await self._start()

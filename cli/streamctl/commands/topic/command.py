@@ -167,7 +167,8 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     While a transaction is open, read-committed consumers stop at the last stable offset. It is then shown
     with the id of the producer that holds it; `streamctl transaction list` has that producer's transaction.
 
-    A topic that has been mirrored also shows whether it is writable, frozen, a mirror or being promoted.
+    A topic that has been mirrored between clusters also shows whether it is writable, frozen (closed to
+    writes), a mirror (a read-only copy), or being promoted from a mirror to a writable topic.
     """
     from streamctl.reports.topics import (
         describe_topic,
@@ -321,7 +322,7 @@ def delete(invocation: Invocation, /, *, names: tuple[str, ...], yes: bool, dry_
     streamctl topic delete flights
     streamctl topic delete 'test-*' --dry-run    preview
 
-    A PATTERN uses the shell wildcards `*`, `?` or `[...]`. Quote it so that the shell does not expand it.
+    A name may contain the wildcards `*`, `?` or `[...]`. Quote it so that the shell does not expand them.
     """
     from streamctl.commands.topic.changes import check_deleted, deletion_question, deletion_table
     from streamctl.connection import ask

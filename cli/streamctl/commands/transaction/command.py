@@ -112,8 +112,9 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
 def find_hanging(invocation: Invocation, /, *, names: tuple[str, ...], older_than_s: float) -> None:
     """Find open transactions that block read-committed consumers, in the named topics or in all.
 
-    A transaction with an ID ends when it times out, at the latest. One without an ID is unknown to every
-    transaction host, as can happen after an unclean election, and stays open until you abort it.
+    A transaction that is listed with a transactional ID ends when it times out, at the latest. If no ID is
+    listed, no broker is coordinating the transaction, as can happen after an unclean election. It then stays
+    open until you abort it.
     """
     from streamctl.connection import ask
     from streamctl.reports.transactions import open_fields, open_table
@@ -202,10 +203,16 @@ def _abort_hanging(invocation: Invocation, where: str, *, yes: bool, dry_run: bo
     found = [each for each in all_open if each.transactional_id is None]
     if any(each.transactional_id == "" for each in all_open):
         raise AuthorizationFailedError(
-            f"ACLs may hide the IDs of the open transactions in {where}", advice=_NEEDED
+            "cannot tell which transaction is hanging, because ACLs may hide the IDs of the open "
+            f"transactions in {where}",
+            advice=_NEEDED,
         )
     if not found:
-        raise CommandError(f"{where} has no open transaction without an ID", ExitCode.NOT_FOUND)
+        raise CommandError(
+            f"{where} has no hanging transaction to abort: any transaction that is open there has a "
+            "known transactional ID",
+            ExitCode.NOT_FOUND,
+        )
     aborted: list[_Aborted] = list(
         dict.fromkeys((None, each.producer_id, each.producer_epoch) for each in found)
     )

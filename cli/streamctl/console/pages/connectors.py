@@ -1,4 +1,7 @@
-"""Connectors and their tasks. They cannot be created here, because a definition can run a program."""
+"""The console's pages for connectors and their tasks.
+
+The console cannot create connectors, because that would let its users run any program on a worker.
+"""
 
 from __future__ import annotations
 

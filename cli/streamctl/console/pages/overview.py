@@ -58,7 +58,8 @@ def _charts(visit: Visit, snapshot: Snapshot) -> list[Chart]:
 
 @section.route("GET", "/status")
 async def status(visit: Visit) -> Response:
-    """Say whether the cluster is reachable, for pages whose content does not refresh."""
+    """Render the indicator that shows whether the cluster is reachable. Pages that do not refresh their own
+    content poll this, so that they still show an outage."""
     return HTMLResponse(visit.render("parts/status.html", outage=sampler_outage(visit)))
 
 

@@ -137,7 +137,8 @@ async def produce(visit: Visit) -> Done:
 
 @section.action("/topics/{topic}/resend")
 async def resend(visit: Visit) -> Done:
-    """Send a record's exact bytes again. In its own topic, it goes to the same partition."""
+    """Produce a copy of a record to the topic that the user chose. If that is the record's own topic, the
+    copy goes to the same partition."""
     record, target = await _record(visit), visit.required("destination")
     partition = record.partition if target == record.topic else None
     return await _send(visit, target, record.key, record.value, list(record.headers), partition=partition)

@@ -86,7 +86,7 @@ async def _personal_session(visit: Visit, credentials: Credentials) -> Session:
         cluster = Cluster(client, Admin(client, request_timeout_ms=timeout_ms), console.cluster.warn)
         caller = await cluster.admin.who_am_i()
         if caller.mechanism not in ("scram", "oidc"):
-            raise CommandError("the cluster does not check passwords or tokens")
+            raise CommandError("cannot log in, because the cluster does not check passwords or tokens")
         session = Session(caller.principal, cluster, ClientSecurity(tls, credentials), is_personal=True)
         await console.sessions.open(session)
         on_failure.pop_all()

@@ -221,7 +221,8 @@ async def _scan(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]:
 
 
 async def _follow(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]:
-    """Follow the topic, and periodically yield the newly arrived matching records, even if there are none."""
+    """Follow the topic, and at fixed intervals yield an update with the matching records that have arrived
+    since the last one. An update may be empty."""
     matcher, clock = _matcher(query), cluster.client.clock
     partitions, notes = await _partitions(cluster, query)
     examined = skipped = shown = 0
