@@ -28,8 +28,8 @@ class Connector:
 
     context: Context
     identity_settings: ClassVar[Sequence[str]] = ()
-    """The settings from which `streamctl connect run` derives the connector's name if it is given no file. By
-    default, all settings but secrets."""
+    """The settings from which `streamctl connect run` derives a name for a connector that is defined on the
+    command line. By default, all settings but secrets."""
 
     async def open(self) -> None:
         """Acquire connections before reading or writing. By the time a source is opened, any earlier task
@@ -54,12 +54,13 @@ class Source(Connector, ABC, Generic[OffsetT]):
     offsets identify where to resume. Each part of its input (see `parts`) is read by a separate instance."""
 
     parallel_parts: ClassVar[int | None] = None
-    """The number of parts (see `parts`) that one task reads at a time. Set it only if `read` returns, because
-    a part that is read forever would keep the others waiting."""
+    """How many parts one task reads at a time. A part is a unit of the source with its own offset, as listed
+    by the `parts` method. Do not set this if reading a part never ends, because the waiting parts would never
+    be read."""
     incremental_offsets: ClassVar[bool] = False
-    """Set this to store only the changes to a large offset, which must then be a dict. The offset of every
-    batch, and the one passed to `stored`, then hold only the changed entries, with None for a removed one.
-    `read` receives all entries."""
+    """Set this if the source's offset is a large dict, to store only the entries that change. Each batch's
+    offset then holds just the changed entries, with None for a removed one, and so does the offset passed to
+    the `stored` method. The `read` method still receives the whole dict."""
 
     async def parts(self) -> Sequence[str]:
         """Return the names of the parts: the units of input that can be read independently, each with its own
@@ -135,9 +136,9 @@ class PlannedSink(BaseSink, Generic[EncodedT]):
     """
 
     layout_settings: ClassVar[Sequence[str]] = ()
-    """The settings that determine the names and contents of files. A write that is repeated after a crash
-    uses the original values of these settings, and the original transforms. Other settings, such as
-    credentials, always have their current values."""
+    """The settings that determine the names and contents of the files that this sink writes. When a write is
+    repeated after a crash, these settings and the transforms have the values that they had in the first
+    attempt. Other settings, such as credentials, always have their current values."""
 
     @abstractmethod
     async def encode(self, span: Range, records: Sequence[Record]) -> EncodedT:
@@ -147,7 +148,8 @@ class PlannedSink(BaseSink, Generic[EncodedT]):
 
     @abstractmethod
     async def store(self, span: Range, encoded: EncodedT) -> None:
-        """Durably write the result of `encode`. Each file must appear whole or not at all."""
+        """Durably write `encoded`, which `encode` made from the records in the offset range `span`. If the
+        sink writes files, each must appear whole or not at all."""
 
 
 class TransactionalSink(BaseSink):

@@ -38,12 +38,14 @@ class Context:
     routed: Callable[[str], str] = str
     """A function that returns the name that a source's topic has after the `route` transforms."""
     topics: tuple[str, ...] = ()
-    """The topics that a sink's definition lists. Empty if it has a custom transform, which could change a
-    record's topic."""
+    """The topics that a sink's records will come from, as listed in its definition. Empty if the sink has a
+    custom transform, because that can give a record any topic."""
     topic_pattern: str = ""
-    """A sink's `topic_pattern`. Empty if it has a custom transform, which could change a record's topic."""
+    """The pattern that the topics of a sink's records will match. Empty if the sink has a custom transform,
+    because that can give a record any topic."""
     dead_letters: str = ""
-    """The topic for rejected records, which a sink does not read even if it matches the pattern."""
+    """The topic for rejected records. A sink never reads it, even if it matches the sink's
+    `topic_pattern`."""
     redact: Callable[[str], str] = str
     """A function that removes secrets from a text.
 

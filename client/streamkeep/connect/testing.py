@@ -36,7 +36,8 @@ class Run:
 
     @property
     def statuses(self) -> list[Status]:
-        """Return the current statuses: one for a sink, or one for each part of a source."""
+        """Return the current statuses: one for a sink, or one for each independently read part of a
+        source."""
         return self._task.statuses()
 
     async def wait_for(self, state: str, *, timeout_s: float = 30) -> Status:
@@ -153,9 +154,9 @@ def _stack_of(waiting: object) -> Iterator[tuple[str, int]]:
 
 
 class _Killer:
-    """Simulates a crash of a connector task. It runs the task's coroutines one `await` at a time, and freezes
-    them all at the first `await` that is not in `spared`, the set of those already tested.
-    """
+    """Simulates a crash of a connector task. It runs the task's coroutines one `await` at a time, and stops
+    running them at the first `await` that is not in `spared`. That set holds the points at which earlier runs
+    were crashed, so each run crashes somewhere new."""
 
     def __init__(self, spared: set[_Wait], leftovers: AsyncExitStack) -> None:
         self.wait: _Wait | None = None

@@ -99,8 +99,9 @@ def read_date(value: object, time_format: str | None = None) -> date:
     if time_format and read_formatted(str(value).strip(), time_format):
         return moment.date()
     raise TimeError(
-        "is on one day in its own zone and on another in UTC; for the day in UTC, add a cast transform to "
-        'timestamp, or for the day as written, set time_format to its format, such as "%Y-%m-%dT%H:%M:%S%z"'
+        "is on one day in its own zone and on another in UTC; for the day in UTC, cast it to a timestamp "
+        "with a transform, or for the day as written, set time_format to its format, such as "
+        '"%Y-%m-%dT%H:%M:%S%z"'
     )
 
 
@@ -198,7 +199,10 @@ def _read_number(text: str) -> datetime:
         )
     if _COMPACT_TIME.fullmatch(text):
         pattern = "%Y%m%d%H%M%S"[: len(text) - 2]
-        raise TimeError(f'could be a date with a time; set time_format to "{pattern}" or "milliseconds"')
+        raise TimeError(
+            f'could be a date with a time; set time_format to "{pattern}" or "milliseconds" (if it is a '
+            "number of ms since 1970)"
+        )
     try:
         return _since_epoch(text, "milliseconds")
     except OverflowError:

@@ -139,11 +139,10 @@ class ControlState:
                 _put(self._cleaned, connector_id, value, bool)
 
     def entry(self, name: str) -> Entry | None:
-        """Return the connector with this name, or None if there is none or its deletion is complete. After a
-        completed offset reset, the connector is returned stopped and with a new id.
+        """Return the connector with this name, or None if there is none or its deletion is complete.
 
-        Workers record a completed deletion or reset under the connector's id, not its name. A delayed worker
-        therefore cannot remove a newer connector of the same name.
+        Offsets are stored under a connector's id, so an offset reset replaces the id. Once the reset is
+        complete, the connector is returned stopped and with its new id.
         """
         entry = self._entries.get(name)
         if entry is None or entry.id not in self._cleaned:

@@ -1,4 +1,5 @@
-"""Describes a dataclass of settings for `streamctl connect plugins` and the reference."""
+"""Describes a dataclass of settings for `streamctl connect plugins` and for the generated connector
+documentation."""
 
 from __future__ import annotations
 

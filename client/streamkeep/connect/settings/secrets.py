@@ -101,7 +101,8 @@ def has_reference(value: object) -> bool:
 
 
 def has_literal_password(value: object) -> bool:
-    """Return whether `value` contains a URL or connection string whose password is not a reference."""
+    """Return whether `value` contains a URL or connection string whose password is written out, rather than
+    given as a placeholder such as `${env:NAME}`."""
     texts = (REFERENCE.sub("\0", text) for text in strings_in(value))
     return any("\0" not in password for text in texts for password in passwords_in(text))
 

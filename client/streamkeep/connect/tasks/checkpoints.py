@@ -48,7 +48,8 @@ class Checkpoints:
         }
 
     async def send(self, producer: Producer, partition: Partition, checkpoint: Checkpoint) -> Deliveries:
-        """Back up an offset that the group has committed, and delete the older backups that `read` found."""
+        """Produce a backup record of `checkpoint`, an offset that the sink's consumer group has committed.
+        Also produce tombstones for the partition's backups from earlier runs."""
         key = (_PREFIX, *map(str, partition), self._run_id)
         replaced = dict.fromkeys(self._found.pop(partition, {}).keys() - {key})
         return await self._store.send(producer, {key: msgspec.to_builtins(checkpoint), **replaced})

@@ -16,9 +16,8 @@ _logger = get_logger(__name__)
 
 STALL_S = 60.0
 SETTLE_S = 3.0
-"""How long a task that has failed must stay open, with nothing to write, before its state returns to
-"running".
-"""
+"""How long a task that restarted after a failure must run without error before its state changes from
+"retrying" to "running", if it has nothing to write."""
 RETRY = RetryPolicy(first_wait_ms=500, max_wait_ms=30_000)
 MAX_TEXT = 4_000
 _MAX_RETRY_AFTER_S = 3_600.0
@@ -63,8 +62,8 @@ class Progress:
         """Note that the task has committed, and reset its retry count and backoff if it has recovered.
 
         After a failure, the task counts as recovered only if the commit made progress (`has_advanced`) or the
-        task has stayed up for a while. A commit alone proves nothing, because every failing attempt might
-        repeat it.
+        task has stayed up for a while. A task that keeps failing on one record may still commit the same
+        offset in every attempt.
         """
         if has_advanced or not self.attempts or self._has_recovered():
             self.succeeded()

@@ -40,7 +40,8 @@ it above zero.
 
 @dataclass(frozen=True, kw_only=True)
 class Job:
-    """The description of a task to run: its connector, its number, and its restrictions and retry limit."""
+    """The description of a task to run. `number` is its index among the connector's tasks, and `policy`
+    limits the code, environment variables and folders that it may use."""
 
     id: str
     definition: Definition

@@ -223,8 +223,8 @@ class SinkRun:
 
 
 async def _store_layout(runtime: Runtime, factory: Factory) -> str:
-    """Save the settings that determine a PlannedSink's files in the offsets topic, and return their hash.
-    They are the sink's `layout_settings` and transforms, with references to secrets unresolved.
+    """Save a file-writing sink's `layout_settings` and transforms to the offsets topic, and return their
+    hash. Together they determine the names and contents of the files. Secrets are saved only as placeholders.
 
     The hash is committed in the offset metadata. After a crash it lets the task repeat an interrupted write
     with the same settings, even if the connector has been changed since.
@@ -238,10 +238,9 @@ async def _store_layout(runtime: Runtime, factory: Factory) -> str:
 
 
 async def _with_layout(runtime: Runtime, factory: Factory, digest: str) -> Factory:
-    """Return a connector factory for repeating a PlannedSink's interrupted write. The settings that determine
-    the files, and the transforms, are those that `_store_layout` saved under the hash `digest`. All other
-    settings have their current values.
-    """
+    """Return a connector factory for repeating a sink's interrupted write, so that it produces the same
+    files. The transforms, and the settings that affect file names and contents, are restored from the copy
+    saved under the hash `digest`. All other settings have their current values."""
     layout = (await runtime.offsets.read(isolation="read_uncommitted")).get((_LAYOUTS, digest))
     if layout is None:
         raise Refused(

@@ -85,10 +85,7 @@ class PartReader:
         self._stored: dict[OffsetKey, Any] = {}
         self._transaction: Transaction[bytes, bytes] | None = None
         self._offsets: dict[OffsetKey, Any] = {}
-        """The source offsets to commit with the open transaction.
-
-        The counters below also refer to that transaction.
-        """
+        """The source offsets to commit with the open transaction."""
         self._records = self._bytes = self._rejected = 0
 
     async def run(self, read_slot: AbstractAsyncContextManager[None]) -> None:

@@ -54,8 +54,12 @@ class SourceOutput:
         self._rules: dict[str, TopicRules] = {}
 
     async def prepare(self, topic: str, origin: str | None = None, *, has_own_times: bool = False) -> None:
-        """Create the topic if it is missing, and load its limits. `origin` is the topic name that the source
-        used, before a transform changed it."""
+        """Create the topic if it is missing, and load the rules that its records must meet, such as their
+        size.
+
+        `origin` is the topic name that the source used, before a transform changed it. `has_own_times` means
+        that the source sets record timestamps; a new topic then has unlimited retention by default.
+        """
         if topic in self._rules:
             return
         check_topic_name(topic)

@@ -1,4 +1,5 @@
-"""Runs one task in this process: a sink, some of a source's parts, or the cleanup of a deleted connector."""
+"""Runs one connector task in this process. A task runs a sink, reads its share of a source, or cleans up
+after a deleted connector."""
 
 from __future__ import annotations
 

@@ -42,8 +42,8 @@ class Difference(NamedTuple):
 
 @dataclass
 class Result:
-    """The result of comparing one table with its topics. "Missing", "stale" and "extra" describe the
-    connector's output: the table for a sink, and the topic for a source."""
+    """The result of comparing one table with its topics. A key is "missing" if only the connector's input has
+    it, "extra" if only the connector's output has it, and "stale" if the two have different values."""
 
     table: str
     topics: Sequence[str]
@@ -138,8 +138,8 @@ class Comparison:
         return any(each.status.state in _WORKING_STATES for each in views)
 
     async def _read_topics(self, table: ComparedTable, ledger: Ledger) -> list[str]:
-        """Read the topics into `ledger`. Return a note for each topic whose oldest records have been
-        deleted."""
+        """Read the topics that `table` is compared with, and add each record's key and hash to `ledger`, the
+        comparison's working database. Return a note for each topic whose oldest records have been deleted."""
         ends, count = await _end_offsets(self._client, table.topics), 0
         if not ends:
             return []

@@ -58,7 +58,8 @@ class Mismatch(NamedTuple):
     """
 
     def kind(self, *, table_is_copy: bool) -> Kind:
-        """Return whether the key is "stale", "extra" or "missing" in the connector's output."""
+        """Return "stale" if the table and the topic both have the key, "extra" if only the connector's output
+        has it, and "missing" if only its input does. `table_is_copy` means that the table is the output."""
         if self.in_table and self.in_topic:
             return "stale"
         return "extra" if self.in_table == table_is_copy else "missing"
@@ -100,12 +101,13 @@ class Ledger:
         self._database.executemany(_APPLY, records)
 
     def add_later_records(self, records: Iterable[tuple[bytes, Digest]]) -> None:
-        """Add records that were written so late that the table snapshot may not reflect them."""
+        """Store the key and hash of topic records that may be newer than the snapshot of the table being
+        compared. A row that matches one of them is not reported as a mismatch."""
         self._database.executemany("insert or ignore into later_records values (?, ?)", records)
 
     def mismatches(self) -> Iterator[Mismatch]:
-        """Yield the keys whose row matches neither their last record before the snapshot nor any later
-        record."""
+        """Yield the keys for which the table and the topic disagree. A key agrees if its row in the table's
+        snapshot matches the key's last topic record before that snapshot, or any record after it."""
         for key, in_table, in_topic, matches_later in self._database.execute(_MISMATCHES):
             if not matches_later:
                 yield Mismatch(key, in_table != DELETED, in_topic != DELETED, matches_later is None)

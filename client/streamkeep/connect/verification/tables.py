@@ -47,8 +47,8 @@ class ComparedTable(ABC):
 
     @abstractmethod
     async def changes(self, records: Sequence[Record]) -> Sequence[Change]:
-        """Return the row key and hash for the records of one partition, computed the same way as in
-        `scan`."""
+        """Return the change that each record of one partition stands for: a row's key, and a hash of the
+        row's values. The hashes must be comparable with those that `scan` computes from the table."""
 
     async def backlog(self) -> object | None:
         """Return None if the connector has caught up. Otherwise return a progress marker: any value that

@@ -20,9 +20,10 @@ _ONE_REFERENCE = re.compile(r"\$\{\w+:[^}]*\}")
 def is_harmless(definition: Definition) -> bool:
     """Return whether a connector definition from the control topic is safe to run on this machine.
 
-    It must use an installed connector and only built-in transforms. Its database address must be a single
-    `${...}` reference, and no other setting may contain a reference. A local secret then cannot be sent to a
-    host that the definition names.
+    It must use an installed connector and only built-in transforms, so that it cannot run its own code.
+
+    It must also be unable to send a local secret to a host of its choice. The whole database address must
+    therefore be one placeholder for a local value, such as `${env:URL}`, and no other setting may have one.
     """
     given = definition.transform
     transforms = [given] if isinstance(given, str | dict) else given

@@ -122,8 +122,9 @@ async def register_standalone(log: ControlLog, definition: Definition, runner: s
 
 
 def check_runtime(log: ControlLog, definition: Definition) -> Runtime:
-    """Return a runtime for checking a definition. If a connector of that name exists, its id is used, so that
-    the check recognises that connector's state in the external system."""
+    """Return the Runtime (a task's client and identity) in which to validate `definition` without running it.
+    If a connector with the definition's name exists, its id is used, so that the validation recognizes what
+    that connector has created in the external system."""
     entry = log.state.entry(definition.name)
     return Runtime(log.client, Job(id=entry.id if entry else new_id(log), definition=definition))
 

@@ -139,9 +139,8 @@ class Database:
 
     async def infer_type(self, named: TypeName) -> None:
         """Infer how to convert values of a PostgreSQL type that has been dropped and is no longer in the
-        catalog. Only the type's name from the replication stream is left to go by. Other types are
-        unaffected.
-        """
+        catalog. Only the type's name from the replication stream is left to go by. Does nothing if the type
+        still exists or is already known."""
         if named.oid in self._remembered_types or named.oid in self._converters:
             return
         if dropped := await self.row(_DROPPED_TYPE, named.oid, named.schema or "pg_catalog", named.name):

@@ -1,7 +1,7 @@
 """The offset of the `postgres` source: its WAL position, and the state of each replicated table.
 
-The offset is stored as JSON, so field names must not change. Earlier releases ignore fields that they do not
-know, but they need tuples to keep their length.
+The offset is stored as JSON, so field names must not change. New fields may be added, because earlier
+releases ignore them. Do not add elements to a tuple, because earlier releases could not read it.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ class Heap(NamedTuple):
 
 
 class StoredType(NamedTuple):
-    """A PostgreSQL type kept in the offset: a domain over `base` or, if `delimiter` is set, an array of
-    it."""
+    """The definition of a PostgreSQL type, saved as part of the connector's offset. The type `oid` is an
+    array of the type `base` if `delimiter` is set, and otherwise a domain over `base`."""
 
     oid: int
     base: int
@@ -88,9 +88,10 @@ class Captured(Struct, frozen=True, omit_defaults=True):
     In an offset that an earlier release stored, it is None until the catalog is next read.
     """
     keeps_old_rows: bool = False
-    """Whether an unfinished copy of the table leaves the topic's existing rows in place.
+    """Whether the topic keeps its records of rows that the table has lost, while the connector copies the
+    table to the topic again.
 
-    If so, streamed changes are written even for rows that the copy has not reached.
+    If so, streamed changes are written even for rows that this copy has not reached yet.
     """
 
 

@@ -71,9 +71,10 @@ class OffsetTracker:
         self._all_stored = asyncio.Event()
 
     def batch(self, records: Sequence[Record], offset: Offset) -> Batch[JsonOffset]:
-        """Return a batch with the records and with those parts of the source's offset that have changed. The
-        offset also gets a sequence number. Consecutive batches can have the same LSN, so only that number
-        tells `stored` whether the latest batch has been committed.
+        """Return a batch with the records and with the entries of `offset` that have changed.
+
+        The batch's offset also gets a sequence number. Consecutive batches can have the same LSN, so only
+        that number shows which of them a commit covers.
         """
         entries = changed_entries(self._captured, offset)
         self.last_yielded, self._captured = offset, offset.captured
@@ -243,8 +244,8 @@ class Reader:
                         yield batch
 
     async def _copy(self, snapshot: Snapshot, table: Table, fingerprint: Fingerprint) -> Batches:
-        """Copy a table from the snapshot, after deleting from its topic the rows that the table no longer
-        has. If the table was fully copied before and has only lost rows, the deletions are enough."""
+        """Bring a table's topic in line with the snapshot. First write tombstones for the rows that the table
+        no longer has. Then copy the table's rows, unless the topic already has all of them."""
         others = {each.table: each for each in self._assembler.offset.captured}
         copy = others.pop(table, Captured(table, (), fingerprint))
         if not copy.keeps_old_rows:

@@ -55,12 +55,13 @@ class Dialect:
         return []
 
     def missing_for_deletes(self, table: Table) -> list[str]:  # noqa: ARG002 - no portable query
-        """Return the SQL that an administrator must run so that a DELETE does not silently match no row."""
+        """Return the SQL that an administrator must run to give the sink the access that its deletes need.
+        Under row-level security, for example, a DELETE that no policy allows silently matches no row."""
         return []
 
     def missing_for_some_records(self, table: Table, *, adds_columns: bool) -> list[str]:  # noqa: ARG002
-        """Return the SQL that an administrator must run before records with missing or new fields can be
-        written."""
+        """Return the SQL that grants the privileges that the sink lacks but only some records need: those
+        that omit a column's field, or that have a field for which a column must be added."""
         return []
 
     def dry_run(self, table: Table) -> None:
@@ -90,8 +91,8 @@ class Dialect:
         """Delete the row for a tombstone whose record key can be read in two ways. `key` follows the
         `key_format` setting, and `other` is the alternative reading, which is tried if `key` matches no row.
 
-        If only `other` matches, `key_format` must be wrong, so Rejected is raised unless the key column has
-        no declared type.
+        If only `other` matches, `key_format` must be wrong, so Rejected is raised. A key column without a
+        declared type is exempt, because it can hold both 42 and "42", and the key may mean either.
         """
         if self._delete_row(table, key) or not self._delete_row(table, other):
             return

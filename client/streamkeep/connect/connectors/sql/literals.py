@@ -15,7 +15,8 @@ from streamkeep.connect.connectors.sql.rows import NULL, Converter, text_of
 from streamkeep.connect.times import read_date, read_instant, read_time, read_time_of_day
 
 TIME_OUTPUTS = ("date_out", "timestamp_out", "timestamptz_out")
-"""The output functions that identify the date and timestamp types."""
+"""The names of PostgreSQL's text output functions (`pg_type.typoutput`) for dates and timestamps. A column's
+type is recognized by its output function."""
 
 _BEYOND_PYTHON = re.compile(
     r"[-+]?infinity|(\d{5,7}|\d{4}(?=.* BC$))-\d\d-\d\d"

@@ -198,8 +198,11 @@ class PostgresDialect(Dialect):
         return ownership + self._texts(_SEQUENCE_GRANTS, target, list(table.key))
 
     def dry_run(self, table: Table) -> None:
-        """Raise any error that every write to the table would hit. EXPLAIN checks the statements without
-        firing triggers. It succeeds in a read-only session, so that is checked separately."""
+        """Raise any error that every write to the table would hit, without writing.
+
+        The statements are checked with EXPLAIN, which fires no triggers. EXPLAIN also succeeds in a read-only
+        session, so the session's read-only setting is checked as well.
+        """
         traits = self._traits(table)
         columns = tuple(name for name, column in table.columns.items() if not column.is_generated)
         if not traits.is_table:  # A view may have columns that cannot be written.

@@ -52,8 +52,8 @@ class TableReader(ABC):
             return self._offsets.read_all(self._connection)
 
     def begin_snapshot(self) -> dict[tuple[str, int], int]:
-        """Begin the snapshot transaction that `pages` reads in, and return the sink's offsets in that
-        snapshot."""
+        """Begin a database transaction in which all reads of the table see one snapshot. Return the partition
+        offsets that the sink had stored in the database as of that snapshot."""
         self._connection.begin()
         self._isolate()
         return self._offsets.read_all(self._connection)
@@ -65,9 +65,8 @@ class TableReader(ABC):
         self._connection.rollback()
 
     def converted(self, run: Run) -> Sequence[Values]:
-        """Have the database convert a group of rows to the table's column types, without writing to the
-        table. The result is what `pages` would return for those rows if they had been written.
-        """
+        """Have the database convert the rows in `run` to the table's column types, without writing to the
+        table. Return the values as they would be read back if the rows had been written."""
         with self._connection.begin():
             return self._converted(run)
 

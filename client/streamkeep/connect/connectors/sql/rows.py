@@ -65,7 +65,8 @@ class Run(NamedTuple):
     columns: tuple[str, ...]
     rows: list[tuple[object, ...]]
     other_key: tuple[object, ...] | None = None
-    """For a tombstone with an ambiguous key, the row key that another `key_format` would produce."""
+    """For a tombstone, the primary key that its record key would give under a different `key_format` setting.
+    It is used to detect a wrong setting when the delete matches no row."""
 
 
 def text_of(value: bytes) -> str:
@@ -136,9 +137,10 @@ def _is_json(key: bytes) -> bool:
 
 
 def _other_key(table: Table, key: bytes, settings: Settings) -> tuple[object] | None:
-    """Return the primary key that this record key would give under a different `key_format` setting, or None
-    if it is unambiguous. This matters only for key columns that accept any text, where a misread key would
-    silently match no row.
+    """Return the other primary key that the record key could mean, or None if it can be read in only one way.
+
+    For example, `"a"` may mean the text with or without its quotes, depending on the `key_format` setting. A
+    text column accepts both, so with the wrong setting a delete would silently match no row.
     """
     column = table.columns[table.key[0]]
     if len(table.key) > 1 or column.kind == "scalar" or settings.key_format in ("value", "object"):

@@ -26,9 +26,9 @@ class Settings:
     """The key columns: one list for all tables, or a list for each table name. The default is the table's
     primary key."""
     key_format: Literal["plain", "json", "value", "object"] = "plain"
-    """How record keys are encoded if the table has one key column. `plain` reads `abc` and `json` reads
-    `"abc"`; both also accept `{"id": "abc"}`. `value` always takes the whole key as the column's value, and
-    `object` requires the object form."""
+    """How record keys are encoded if the table has one key column. `plain` expects `abc` and `json` expects
+    `"abc"`; both also take the value out of an object such as `{"id": "abc"}`. `value` never looks inside an
+    object, but stores the whole key in the column. `object` accepts only objects."""
     auto_create: bool = False
     """Create missing tables and add missing columns."""
     ignore_unknown_fields: bool = False
@@ -42,7 +42,10 @@ class Settings:
     def __post_init__(self) -> None:
         check_formats(self.time_format)
         if not re.fullmatch(r"[^{}]+", self.table_of("topic")):
-            raise ValueError("table: give a name, with no placeholders but {topic} and {table}")
+            raise ValueError(
+                "table: must be a non-empty name, in which the only placeholders allowed are {topic} "
+                "and {table}"
+            )
 
     def table_of(self, topic: str) -> str:
         parts = topic.replace("-", "_").split(".")

@@ -115,9 +115,8 @@ class SinkTable(ComparedTable):
         return sorted(changes, key=lambda each: each.record.offset or 0) if rejected else changes
 
     def _changes(self, records: Sequence[Record]) -> list[Change]:
-        """Return the key and hash of the table row that each record should produce. If the sink would reject
-        some of the records, the batch is split in halves until they are isolated.
-        """
+        """Return the key and hash of the table row that each record should produce. A record that the sink
+        would reject gets a hash that matches no row, so that it is reported as a difference."""
         try:
             return self._convert(records, [parse(index, each) for index, each in enumerate(records)])
         except Rejected:

@@ -21,18 +21,16 @@ _RECORD_OVERHEAD_BYTES = 200
 
 
 class Offset(TypedDict):
-    """The tap source's offset: the last state (resume position) that the tap reported, and when its run
-    finished, if it did.
-    """
+    """The offset of a connector that runs a tap (a Singer or Airbyte extractor program). `state` is the last
+    resume position that the program reported, and `finished_ms` is when the program finished, if it did."""
 
     state: str | None
     finished_ms: int | None
 
 
 class Checkpoints:
-    """Groups the output of one run of a tap into batches of records, each with the offset from which to
-    resume.
-    """
+    """Groups the output of one run of a tap (a Singer or Airbyte extractor program) into batches of records,
+    each with the offset from which to resume."""
 
     def __init__(self, protocol: Protocol, prefix: str, state: str | None, max_bytes: int) -> None:
         self._protocol = protocol

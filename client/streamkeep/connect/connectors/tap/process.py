@@ -1,4 +1,5 @@
-"""Runs a tap as a child process: writes its input files, reads its output, and stops it."""
+"""Runs a tap (a Singer or Airbyte extractor program) as a child process: writes its input files, reads its
+output, and stops it."""
 
 from __future__ import annotations
 
@@ -28,7 +29,8 @@ hold other connectors' secrets."""
 
 @dataclass(frozen=True)
 class Program:
-    """The command, environment and timeout with which to run one connector's tap."""
+    """The command, environment and timeout with which to run a tap (a Singer or Airbyte extractor
+    program)."""
 
     command: Sequence[str]
     environment: Mapping[str, str]
@@ -37,8 +39,8 @@ class Program:
     failure: Callable[[bytes], str | None]
 
     async def lines(self, arguments: Sequence[str], files: Mapping[str, bytes]) -> AsyncGenerator[bytes]:
-        """Run the tap and yield the lines of its standard output. Raises Unavailable at the end if it failed.
-        Each of `files` is written to a temporary file and passed as `--name path`."""
+        """Run the extractor program and yield the lines of its standard output. Raises Unavailable at the end
+        if it failed. Each entry of `files` is written to a temporary file and passed as `--KEY PATH`."""
         failures: dict[str, None] = {}
         with tempfile.TemporaryDirectory(prefix=self._prefix) as folder:
             async with self._running([*arguments, *_write(Path(folder), files)]) as (process, stderr):

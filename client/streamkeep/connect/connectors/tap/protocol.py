@@ -27,7 +27,8 @@ class Row(NamedTuple):
 
 
 class State(NamedTuple):
-    """The position from which a tap can resume, as of its latest STATE message.
+    """The position from which a tap (a Singer or Airbyte extractor program) can resume, as of its latest
+    STATE message.
 
     It is kept as JSON text, so that numbers keep all their digits.
     """
@@ -70,7 +71,7 @@ class Protocol(ABC):
         """
 
     def failure(self, line: bytes) -> str | None:  # noqa: ARG002
-        """Return the error that a line of the tap's output reports, or None."""
+        """Return the error reported by a line of the extractor program's output, or None."""
         return None
 
 

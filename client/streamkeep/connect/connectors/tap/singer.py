@@ -25,8 +25,8 @@ class Singer(Protocol):
     read_arguments = ()
 
     def select(self, discovered: bytes, streams: Sequence[str]) -> Any:
-        """Return the tap's discovered catalog with `streams` marked as selected, or all streams if it is
-        empty."""
+        """Parse the catalog of streams that a Singer extractor printed, and return it with `streams` marked
+        as selected. If `streams` is empty, all streams are selected."""
         catalog = decode_verbatim(discovered)
         require_streams(streams, {name for stream in catalog["streams"] for name in _names(stream)})
         for stream in catalog["streams"]:
@@ -34,8 +34,10 @@ class Singer(Protocol):
         return catalog
 
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:  # noqa: ARG002
-        """Start a run, and return `state` unchanged, because a Singer tap resets its own bookmarks when
-        needed. `catalog` is unused, because the tap's SCHEMA messages name each stream's key fields.
+        """Prepare for a run of a Singer extractor, and return the saved position to pass to it.
+
+        That is always `state`, because a Singer extractor decides for itself whether to resume or start over.
+        `resumes` is therefore unused. So is `catalog`, because SCHEMA messages name each stream's key fields.
         """
         self._keys: dict[str, tuple[str, ...]] = {}
         return state

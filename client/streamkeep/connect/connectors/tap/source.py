@@ -31,7 +31,8 @@ class TapSource(Source[Offset]):
     protocol: Literal["singer", "airbyte"] = "singer"
     """The protocol that the program speaks."""
     settings: dict[str, Any] = field(default_factory=dict)
-    """The tap's own configuration. Give secrets as `${env:...}` or `${file:...}`."""
+    """The configuration to pass to the Singer or Airbyte program. Give secrets as `${env:...}` or
+    `${file:...}`."""
     streams: tuple[str, ...] = ()
     """The streams to read. Default: all."""
     catalog: str | None = None
@@ -57,23 +58,29 @@ class TapSource(Source[Offset]):
             raise ValueError("command: must not be empty")
         if self.streams and (self.catalog or not self.discover):
             raise ValueError(
-                "streams: needs discovery, so it cannot be combined with catalog or discover = false"
+                "streams: needs discovery, so it cannot be combined with catalog or discover = false; "
+                "it selects from the streams that the program lists when run in discovery mode"
             )
         if self.protocol == "airbyte" and not (self.discover or self.catalog):
-            raise ValueError("discover: an Airbyte source needs discovery or a catalog")
+            raise ValueError(
+                "discover: an Airbyte source needs discovery or a catalog to list its streams; set "
+                "discover = true, or set catalog"
+            )
         if not (self.interval_seconds >= 0 and self.idle_timeout_seconds > 0 and self.buffer_bytes > 0):
             raise ValueError("interval_seconds, idle_timeout_seconds and buffer_bytes must be positive")
         self._protocol = Airbyte() if self.protocol == "airbyte" else Singer()
 
     async def check(self) -> None:
-        """Run the tap's own check, if its protocol has one, and its discovery."""
+        """Run the Singer or Airbyte program's connection check, if it has one, and prepare its catalog of
+        streams."""
         if self._protocol.check_arguments:
             await self._output(self._protocol.check_arguments)
         await self._prepare(None, resumes=False)
 
     async def read(self, part: str, offset: Offset | None) -> AsyncIterator[Batch[Offset]]:  # noqa: ARG002
-        """Run the tap once and yield its records, unless the last run finished less than `interval_seconds`
-        ago. An unfinished run is always resumed, and `--once` always runs the tap."""
+        """Run the Singer or Airbyte program once and yield its records, unless the last run finished less
+        than `interval_seconds` ago. An unfinished run is always resumed, and `--once` always runs the
+        program."""
         clock = RealClock()
         state, finished_ms = (offset["state"], offset["finished_ms"]) if offset else (None, None)
         if (

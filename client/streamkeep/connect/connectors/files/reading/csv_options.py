@@ -17,8 +17,8 @@ class CsvOptions:
     delimiter: str | None = None
     """CSV: the character between fields. Default: comma, semicolon, tab or `|`, detected per file."""
     quoting: bool | None = None
-    """CSV: whether fields can be enclosed in quotes. Default: yes, but a quoted field that seems to contain
-    whole rows is rejected."""
+    """CSV: whether fields can be enclosed in quotes. If unset, they can, but as a guard against stray quotes,
+    a quoted field that seems to contain whole rows is rejected."""
     header_line: int | None = None
     """CSV: the line with the column names, counted from 1. Default: detected per file."""
     columns: tuple[str, ...] = ()
@@ -53,7 +53,7 @@ class Table(msgspec.Struct, frozen=True):
     padded: bool
     """Whether a space follows each delimiter."""
     names: tuple[str, ...]
-    """The column names. A column whose name is empty must contain no values."""
+    """The column names. An empty name marks an unnamed column, in which any value is an error."""
     spellings: tuple[tuple[str, ...], ...]
-    """For each column, the value formats (such as `dmy` or `point`) that fit its cells so far. Empty until
-    the column has had a value."""
+    """For each column, the formats that fit all its cells so far, such as `dmy` (day-first dates) or `point`
+    (numbers with a decimal point). Empty until the column has had a value."""

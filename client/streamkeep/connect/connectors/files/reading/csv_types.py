@@ -115,9 +115,10 @@ class Column:
 
 
 def _readers(options: CsvOptions) -> dict[str, Callable[[str], str | None]]:
-    """Return the cell parser for each value format, by name. Numbers and dates each have two candidate
-    formats. The `decimal` and `date_format` settings remove that ambiguity by giving both candidates the same
-    parser.
+    """Return the cell parser for each value format, by name.
+
+    A number may have a decimal point or comma, and a date may start with the day or the month, so each has
+    two formats. If the `decimal` or `date_format` setting decides the matter, both get the same parser.
     """
     readers: dict[str, Callable[[str], str | None]] = {
         "point": partial(cells.read_number, mark=options.decimal or "."),

@@ -23,10 +23,10 @@ from streamkeep_common.limits import KIB, MIB
 
 GZIP_ERRORS = (EOFError, zlib.error, gzip.BadGzipFile)
 FULL_CHECK_BYTES = 16 * MIB
-"""The number of bytes read from a file above which only the last part is checked for changes when the file
-grows.
+"""The size limit for rereading a growing file to check that the data already read has not changed.
 
-Checking everything after every append would take quadratic time.
+Beyond it, only the end of that data is checked. Checking all of it after every append would take quadratic
+time.
 """
 _TAIL_BYTES = 64 * KIB
 _RELATIONS: tuple[Callable[[File | Progress], Hashable], ...] = (
@@ -50,9 +50,10 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """CRC-32 of the bytes before `position`."""
     tail_position: int = 0
     tail_checksum: int = 0
-    """CRC-32 of the bytes before `tail_position`.
+    """CRC-32 of the file up to the offset in the `tail_position` field.
 
-    With it, `checksum` can be verified by rereading only the bytes from there on.
+    Continuing the CRC from this value verifies the end of the data already read, without rereading the file
+    from its start.
     """
     lines: int = 0
     """The number of lines read, or of rows for a Parquet file."""

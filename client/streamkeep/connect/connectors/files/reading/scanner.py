@@ -1,5 +1,5 @@
-"""Scans a folder: decides which files to read and from where, and reports the changes to the source's
-offset."""
+"""Scans a folder to decide which files to read, and from which position. It also works out which entries of
+the connector's stored offset have to change."""
 
 from __future__ import annotations
 

@@ -64,8 +64,8 @@ class Layout:
     def arrange(self, records: Sequence[Record]) -> Contents:
         """Group the records by output folder, and infer the column types.
 
-        If any record is invalid, raises Rejected for it and for all other records with the same error
-        message. The messages omit the offending values, so that one call can reject many bad records.
+        Raises Rejected for the first invalid record, together with all others that are invalid for the same
+        reason.
         """
         folders, rejected = defaultdict(list), defaultdict(list)
         kinds: defaultdict[str, set[str]] = defaultdict(set, {name: set() for name in self._declared})
@@ -87,7 +87,10 @@ class Layout:
     def row(self, record: Record) -> dict[str, Any]:
         """Return the record's fields as a dict, with the metadata columns if they are enabled."""
         if record.value is None and not self._metadata:
-            raise ValueError("a tombstone can only be written with metadata = true")
+            raise ValueError(
+                "a tombstone can only be written with metadata = true, which adds columns such as the "
+                "key; it has no value to write"
+            )
         try:
             row = {} if record.value is None else decode_object(record.value)
         except ValueError:
@@ -100,7 +103,7 @@ class Layout:
 
     def _check(self, record: Record, row: dict[str, Any]) -> None:
         if self._tabular and not (row or self._declared):
-            raise ValueError("the value has no fields")
+            raise ValueError("the value has no fields to write as columns")
         if record.value and record.value.count(b"[") + record.value.count(b"{") > _MAX_DEPTH:
             _check_depth(row)
         for name, convert in self._converters.items():

@@ -120,7 +120,8 @@ class PartitionedSink(PlannedSink[Contents]):
         return await asyncio.to_thread(self._layout.arrange, records)
 
     async def store(self, span: Range, encoded: Contents) -> None:
-        """Write one file per folder. Files are rendered one at a time, so only one is in memory."""
+        """Write the records of the offset range `span`, as one file in each folder that `encoded` assigns
+        records to. Files are rendered one at a time, so only one is in memory."""
         extension = self.format + (".gz" if self.compression == "gzip" and self.format != "parquet" else "")
         for folder, records in encoded.folders.items():
             path = path_of(span, folder, self.context.id, extension)

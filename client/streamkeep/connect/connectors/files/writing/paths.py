@@ -36,7 +36,8 @@ class Level:
         """Return the name of the row's folder at this level of `partition_by`, as `name=value`.
 
         A time level such as `day` normally uses the record's timestamp. If the row has its own field named
-        `day`, that field is used instead, because query engines would let the folder's value hide it.
+        `day`, that field is used instead. Query engines read `day=...` in a path as the column `day`, so the
+        two must agree.
         """
         unit, value = self._unit, row.get(self._field)
         if unit is None and self._field in _ISO_LENGTHS and self._field not in row:

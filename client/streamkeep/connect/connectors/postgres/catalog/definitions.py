@@ -32,7 +32,7 @@ class Member(Struct, frozen=True):
     identity: str
     """`pg_class.relreplident`: `d` for default, `n` for nothing, `f` for full, or `i` for an index."""
     indexes: tuple[Index, ...]
-    """The unique indexes that could be the replica identity, with the primary key first."""
+    """The unique indexes of this table or partition that could be its replica identity, primary key first."""
     stored_generated: frozenset[str]
     virtual_generated: frozenset[str]
     filenode: int

@@ -62,7 +62,9 @@ def table_warnings(table: Definition, listed: Collection[TableName]) -> Iterator
 
 
 def _unpublished_columns(table: Definition, member: Member) -> frozenset[str]:
-    """Return the generated columns that PostgreSQL does not allow in a replica identity."""
+    """Return the generated columns of `member` (the table or one of its partitions) that PostgreSQL does not
+    publish, and therefore does not allow in a replica identity. Old servers do not check, so the set is empty
+    for them."""
     if table.server_version < _FIRST_VERSION_THAT_CHECKS_GENERATED_COLUMNS:
         return frozenset()
     return member.virtual_generated if table.publishes_generated else member.generated

@@ -53,8 +53,8 @@ class CatalogState:
         that the replication stream does not report. Return the replication state to start that copy with, or
         None if no copy is needed.
 
-        If a fully copied table has only lost rows, `captured` is returned unchanged. It then still differs
-        from the catalog until those rows are deleted from the topic, so an interrupted deletion is retried.
+        If a fully copied table has only lost rows, the topic just needs tombstones for them. `captured` is
+        then returned unchanged, so that the loss is detected again if writing the tombstones is interrupted.
         """
         old, new = captured.fingerprint, self.fingerprints[captured.table]
         if old is None or old == new:

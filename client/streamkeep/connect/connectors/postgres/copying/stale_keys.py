@@ -26,10 +26,10 @@ class StaleKeys:
 
     def __init__(self, keys: sqlite3.Connection, snapshot: Snapshot, layout: Layout, output: Format) -> None:
         self.may_delete_live_rows = False
-        """Whether deleting the stale keys might delete rows that still exist.
+        """Whether some keys that look stale (in the topic but not in the table) may belong to existing rows.
 
-        This is set if the table has keys that the topic lacks, because a transform may have changed those
-        keys, making existing rows look stale.
+        This is set when a row's key is not found in the topic. A transform may have rewritten that key, and
+        the rewritten key would then look stale.
         """
         self._keys = keys
         self._snapshot = snapshot
@@ -73,8 +73,9 @@ async def _load_topic(
 ) -> None:
     """Read the topic, and store its keys in the SQLite database `keys`.
 
-    A key is marked live, and so may be deleted later, only if its last record is not a tombstone and has this
-    table's `signature` header. That protects the keys that other tables or producers wrote.
+    Each key is stored with a flag that says whether the connector may delete it. The flag is set only if the
+    key's last record is not a tombstone and has this table's `signature` header. That protects the keys that
+    other tables or producers wrote.
     """
     async with Consumer(client, reset="earliest") as consumer:
         try:

@@ -145,7 +145,7 @@ def _logical_message(data: bytes) -> Message | None:
         return Truncate(struct.unpack_from(f">{count}I", data, at + 5))
     if kind in _IGNORED:
         return None
-    raise ValueError(f"unknown kind {kind!r}")
+    raise ValueError(f"unknown kind {kind!r} of pgoutput message")
 
 
 def _change(op: str, lsn: int, data: bytes, at: int) -> Change:

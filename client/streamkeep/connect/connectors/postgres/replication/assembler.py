@@ -34,9 +34,9 @@ _TOAST_BYTES = 2 * KIB
 class Assembler:
     """Collects replication messages into the row events of complete transactions.
 
-    `offset` is always the position just after the events that `take` returns. Sometimes the replication
-    stream alone cannot keep a topic in sync with its table. The table is then removed from the offset's list
-    of replicated tables, which makes the reader copy it again.
+    The `offset` attribute is the connector's offset after the events that `take` returns: a WAL position and
+    the list of replicated tables. If the replication stream alone cannot keep a topic in sync with its table,
+    the table is removed from that list, which makes the connector copy it again.
     """
 
     def __init__(self, offset: Offset, *, ignore_truncate: bool = False) -> None:
@@ -94,7 +94,10 @@ class Assembler:
     def _begin(self, begin: Begin) -> None:
         commit_lsn, self._changes_stored = self.offset.piece or (begin.commit_lsn, 0)
         if commit_lsn != begin.commit_lsn:
-            raise ProtocolError("PostgreSQL did not resume with the transaction that was partly written")
+            raise ProtocolError(
+                "PostgreSQL did not resume with the transaction that was partly written to the topics; "
+                "reset the connector's offsets to copy the tables again"
+            )
         self._transaction = begin
         self._changes_seen = 0
 

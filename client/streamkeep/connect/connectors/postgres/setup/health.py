@@ -1,5 +1,5 @@
-"""Reports in the connector's status how much WAL the slot retains, and whether it would survive a
-failover."""
+"""Reports two facts about the replication slot in the connector's status: how much WAL it retains, and
+whether the slot would survive a PostgreSQL failover."""
 
 from __future__ import annotations
 

@@ -151,7 +151,8 @@ class Installation:
 
     async def _owns_slot(self) -> bool:
         """Return whether the replication slot belongs to this connector. A default slot name contains the
-        connector's id. A slot that the user named counts as the connector's if the publication exists."""
+        connector's id. A name that the user chose proves nothing, so such a slot counts only if the
+        connector's publication exists too, as a sign that the connector has been set up before."""
         return not self.settings.slot or bool(await self._publication.oid())
 
 

@@ -88,9 +88,8 @@ class Publication:
             await self._database.run(f"{self._alter} SET ({_ALL_OPERATIONS}, {_VIA_ROOT})")
 
     async def withdraw_unsafe_tables(self) -> list[TableName]:
-        """Remove from the connector's own publication the tables on which PostgreSQL rejects UPDATE and
-        DELETE while they are published. Return the removed tables.
-        """
+        """Remove from the connector's own publication the tables that have no usable replica identity, and
+        return them. PostgreSQL rejects UPDATE and DELETE on such a table for as long as it is published."""
         state = await self._database.row(_PUBLICATION, self._name)
         if not self.is_managed or state is None or not state.is_owned:
             return []
