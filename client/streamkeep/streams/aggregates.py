@@ -1,6 +1,7 @@
 """The aggregate functions for `agg`. All of them ignore None and NaN, as SQL and pandas do.
 
-A record whose value would make a result infinite goes to the error policy, because JSON has no infinity.
+JSON has no infinity, so a record that would make a result infinite counts as a processing error. The
+application's `errors` option decides what happens to that record.
 """
 
 from __future__ import annotations
@@ -85,7 +86,11 @@ def first(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggrega
 
 
 def last(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
-    """Keep the value with the latest timestamp. On a tie, the one that arrived last wins."""
+    """Aggregate to the value of the record with the latest timestamp. On a tie, the last to arrive wins.
+
+    `of` extracts what to keep from a record's value, by default all of it. `value` is the type of what is
+    kept.
+    """
     return Aggregate(
         "last",
         of,

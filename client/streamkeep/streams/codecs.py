@@ -36,8 +36,8 @@ class Codec:
     decode: Callable[[bytes], Any]
     type: Any
     name: str
-    """The name of the format, such as "json". It omits the class name, so that renaming a class keeps the
-    state."""
+    """The name of the format, such as "json". It does not include the name of the class being encoded, so
+    that stored state stays valid when the user renames that class."""
     fields: tuple[str, ...] = ()
     canonical: Callable[[bytes], bytes] | None = None
     """A function that converts any serialization of a key to the bytes that `encode` gives.
@@ -55,10 +55,10 @@ class Codec:
 
     @property
     def read(self) -> Callable[[bytes], Any]:
-        """Return the function that decodes records written by other programs.
+        """The decoding function to use for records that other programs wrote.
 
-        Unlike `decode`, it rejects the type-tagged JSON that state stores use (`ExactForm`), because decoding
-        that format skips validation against the declared type.
+        Unlike `decode`, it does not accept the type-tagged JSON of our own state stores. That format is
+        decoded without validation, so it must not be accepted from outside.
         """
         return self.decode_json or self.decode
 
@@ -87,9 +87,9 @@ def codec_of(given: Any) -> Codec:
 def source_codec(given: Any) -> Codec:
     """Return the codec for the values of a source topic.
 
-    Other codecs verify that a value survives a round trip before they store it. This one skips that check,
-    because the value was just decoded from the same format. It still checks pydantic models, which can
-    exclude or change fields.
+    Before writing a value to a state store, other codecs verify that it would be read back unchanged. This
+    one skips the check, because a value decoded from a topic can be encoded in that format again. It still
+    checks pydantic models, which can exclude or change fields.
     """
     codec = json_codec(Any) if given is Any else codec_of(given)
     if codec.name != "json":
@@ -134,7 +134,9 @@ def _encode_model_key(read: Callable[[bytes], Any], key: Any) -> bytes:
     fields or validators could otherwise turn different keys into the same one."""
     data = encode_sorted(key)
     if type(back := read(data)) is type(key) and back != key:
-        raise ValueError(f"decoding it would give a different key, {back!r}")
+        raise ValueError(
+            f"the key does not survive serialization: decoding it would give a different key, {back!r}"
+        )
     return data
 
 
@@ -220,7 +222,10 @@ def _decode_all_fields(decode: Callable[[bytes], Any], data: bytes) -> Any:
     if data.startswith(PREFIX) or (again := encode_json(value)) == data:
         return value
     if lost := set(_paths(msgspec.json.decode(data))) - set(_paths(msgspec.json.decode(again))):
-        raise ValueError(f"the declared type no longer has the field '{'.'.join(min(lost))}'")
+        raise ValueError(
+            f"the type declared in the program no longer has the field '{'.'.join(min(lost))}', which "
+            "the stored data has"
+        )
     return value
 
 

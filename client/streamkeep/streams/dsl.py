@@ -251,10 +251,11 @@ class Stream(Generic[K, V]):
         """Join each record by key with a table or another stream, and drop the records that have no match.
         `merge` combines the two values.
 
-        A record is joined with the table row that was valid at the record's event time or, if the table is an
-        aggregate, at the record's watermark. For this, each task keeps 32 MiB of superseded rows, and at
-        least those of the last `grace`. A table with `everywhere=True` is always read in its current state,
-        and `on` may compute the key to look up in it.
+        A record is joined with the table row that was valid at the record's event time. To find such rows,
+        each task keeps 32 MiB of superseded rows, and at least those of the last `grace`. If the table is an
+        aggregate, the time used is the event time that the record's partition had reached at that record. A
+        table with `everywhere=True` is always read in its current state, and `on` may compute the key to look
+        up in it.
 
         In a join of two streams, records match if their times are at most `within` apart, and both sides are
         kept for `within` plus `grace`. A result has the left record's headers, followed by the right record's
@@ -294,7 +295,10 @@ class Stream(Generic[K, V]):
 
     def _observe(self, name: str, action: Callable[[V], object]) -> Stream[K, V]:
         if iscoroutinefunction(action) or isgeneratorfunction(action):
-            raise TypeError(f"{name} would never run the body of {action!r}; use map_async or flat_map")
+            raise TypeError(
+                f"{name} would never run the body of {action!r}, because it is an async or generator "
+                "function; use map_async or flat_map"
+            )
 
         def observe(value: V) -> V:
             action(value)
@@ -328,7 +332,8 @@ class Stream(Generic[K, V]):
             return self._then(join.kind, GlobalLookup, config, value=codec_of(value), topic=right.topic)
         if on is not None:
             raise TopologyError(
-                "on= needs a table with everywhere=True", advice="Otherwise put a key_by before the join."
+                "on= needs a table with everywhere=True, which every process holds in full",
+                advice="To join a partitioned table by another key, put a key_by before the join.",
             )
         role, operator = (
             (Role.LOOKUP, TableLookup) if isinstance(other, Table) else (Role.STREAM_JOIN, StreamJoin)
@@ -425,7 +430,8 @@ class Table(Generic[K, V]):
     def _partitioned(self) -> Step:
         if self._everywhere:
             raise TopologyError(
-                f"table '{self._step.topic}' has everywhere=True, so every process would emit its changes",
+                f"table '{self._step.topic}' has everywhere=True, so every process would emit its "
+                "changes: each holds the whole table, and the results would be duplicated",
                 advice="Join a stream with it, or read it without everywhere=True.",
             )
         return self._step
@@ -547,9 +553,9 @@ class WindowTable(Generic[K, W]):
 
 
 def stored_in(topic: str, decode: Callable[[bytes], Any]) -> Reader:
-    """Return a function that looks up a key of a table and decodes its value.
+    """Return a function that looks up a key in the table stored in `topic`, and decodes its value.
 
-    The lookup reads this process's copy of `topic`, which is a changelog or a global table's topic.
+    `topic` is a changelog or a global table's topic. The lookup reads the local state store built from it.
     """
     return lambda fetch, key: skipping_none(decode)(fetch(topic, key))
 
@@ -561,7 +567,10 @@ def _join_of(
         return Join(kind, merge, duration_ms(within, "within"), duration_ms(grace, "grace"))
     if isinstance(other, Table) and within is None:
         return Join(kind, merge, grace_ms=duration_ms(grace, "grace"))
-    raise TypeError("a join takes a stream and within=, or a table without within=")
+    raise TypeError(
+        "a join takes a stream and within=, or a table without within=; check the type of the other "
+        "side, and pass within= only if it is a stream"
+    )
 
 
 def _expiry_ms(expire_after: Duration | None) -> int | None:

@@ -2,9 +2,9 @@
 infinity.
 
 The data is `PREFIX` followed by one JSON value in which every array starts with a tag, as in `["Counter",
-"a", 2]`. A user's class is identified by the field in which the declared type uses it, so the class can be
-renamed. An enum or NamedTuple in a field declared as its base type, such as str or tuple, is identified by
-its class name. Decoding never imports a module.
+"a", 2]`. The tag for a user's class is not its name, but the place where it occurs in the type that the
+program declares, so the class can be renamed. An enum or NamedTuple in a field declared as its base type,
+such as str or tuple, is identified by its class name. Decoding never imports a module.
 """
 
 from __future__ import annotations
@@ -227,7 +227,9 @@ class ExactForm:
         try:
             return self._unpack(msgspec.json.decode(data[len(PREFIX) :]))
         except (LookupError, TypeError, AttributeError, ArithmeticError, msgspec.DecodeError) as error:
-            raise ValueError(f"{type(error).__name__}: {error}") from error
+            raise ValueError(
+                f"the stored data does not fit the declared type: {type(error).__name__}: {error}"
+            ) from error
 
     def pack(self, value: Any, path: str) -> Any:
         """Convert a value to plain lists and scalars with type tags. `path` names its field in error
@@ -375,7 +377,9 @@ def _build(kind: Any, fields: dict[str, Any], others: dict[str, Any]) -> Any:
     assigned again, in case the constructor changed them.
     """
     if unknown := fields.keys() - set(_field_names(kind)):
-        raise ValueError(f"{kind.__name__} no longer has the field '{min(unknown)}'")
+        raise ValueError(
+            f"{kind.__name__} no longer has the field '{min(unknown)}', which the stored data has"
+        )
     if issubclass(kind, tuple):
         return kind(**fields)
     if _is_model(kind):

@@ -94,7 +94,8 @@ class KeyVariants:
 
     @property
     def can_conflict(self) -> bool:
-        """Return whether two equal keys can still be serialized to different bytes."""
+        """Return whether two equal keys can be serialized to different bytes. That happens if key
+        normalization is turned off, or if the key type has fields that `==` ignores."""
         return self._stored is not None or bool(self.uncompared)
 
     def identity(self, data: bytes) -> bytes:
@@ -105,15 +106,17 @@ class KeyVariants:
         return self._canonical(data) == data
 
     def keep_as_written(self, stored: Iterable[bytes] | None) -> None:
-        """Turn off key normalization, for an application whose state was stored without it.
+        """Stop normalizing keys (stripping trailing zeros and converting times to UTC), because the
+        application's state was stored with keys that were not normalized.
 
-        `stored` lists the keys already in that state. A key that equals one of them gets that key's bytes,
-        and any other key is serialized as the program gives it. Passing None turns normalization back on.
+        `stored` lists the serialized keys in that state. From now on, a key that equals a stored key is
+        serialized to the same bytes, so that it finds its state. Passing None turns normalization back on.
         """
         self._stored = None if stored is None else {self._canonical(key): key for key in stored}
 
     def serialize(self, data: bytes) -> bytes:
-        """Return the bytes under which the application stores, hashes and writes a key."""
+        """Convert `data`, a key's JSON, to the form in which the application stores, hashes and writes that
+        key. Equal keys with different JSON, such as the decimals 1.0 and 1.00, normally get the same form."""
         canonical = self._canonical(data)
         return canonical if self._stored is None else self._stored.get(canonical) or self._compact[data]
 

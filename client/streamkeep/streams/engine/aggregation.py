@@ -24,7 +24,7 @@ Steps with `expire_after` store their state in that form.
 
 
 class TimestampedState(NamedTuple):
-    """An aggregate's state, stored with the event time of its key's latest record (`active`)."""
+    """An aggregate's state, with the event time at which its key was last `active`, that is, had a record."""
 
     active: int
     state: Any

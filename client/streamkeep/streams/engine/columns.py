@@ -131,7 +131,10 @@ def map_column(
         try:
             results.extend(remaining)
             if len(results) < len(columns[0]):
-                raise RuntimeError("the function raised StopIteration")
+                raise RuntimeError(
+                    "the function raised StopIteration; a function passed to a step must not, so check "
+                    "its calls of next()"
+                )
         except Exception as error:
             errors[len(results)] = error
             results.append(None)

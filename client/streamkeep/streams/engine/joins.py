@@ -97,16 +97,15 @@ class TableLookup(StatefulOperator):
         self._is_aggregate = not all(each.is_table for each in feeding)
         self._is_joined = any(each.role is Role.TABLE_JOIN for each in feeding)
         self.table_steps = [] if self._is_aggregate else feeding
-        """The steps that produce the table side of the join.
+        """The steps that produce the table side of the join, whose input the task reads ahead of the stream.
 
-        Empty if the table comes from an aggregation, whose rows have no event times.
+        Empty if the table comes from an aggregation, which is not read ahead.
         """
         self.watermark_dated = NO_TIME
-        """Row versions up to this time may have been stored by an earlier release, with timestamps that are
-        too late.
+        """The time up to which stored table rows may carry a watermark as their timestamp.
 
-        That release used each row's watermark as its timestamp. A table update up to this time therefore
-        replaces the key's later versions, instead of being inserted before them.
+        Older Streamkeep releases stored rows that way, which can make a row look newer than it is. A table
+        update with a timestamp up to this time therefore replaces the key's seemingly newer versions.
         """
 
     def resume(self) -> None:
@@ -137,11 +136,10 @@ class TableLookup(StatefulOperator):
             self.emit_watermark(watermark)
 
     def finish(self) -> None:
-        """At the end of the input, drop old versions of table rows while their history exceeds its size
-        limit.
+        """At the end of the input, shrink the history of old table rows to its size limit.
 
-        A version's age is measured against the wall clock here, not the stream's event time. Otherwise an
-        idle or finished stream would let the history grow without bound.
+        Rows that were replaced within the join's grace period must be kept. Here that period is measured back
+        from the wall clock, because the stream's event time has stopped advancing.
         """
         self._drop_versions(self.context.environment.latest_time() - self.step.config.grace_ms)
 
@@ -218,8 +216,8 @@ class BufferedRecord(Struct, array_like=True):
 
 class StreamJoin(StatefulOperator):
     """Joins two streams by key. Two records match if their event times are at most `within` apart and neither
-    arrived too late. A record is too late for another if its watermark is past the other's time by more than
-    `within` plus `grace`.
+    arrived too late. A record is too late if, when it arrived, its partition's event time was already past
+    the other record's time by more than `within` plus `grace`.
 
     The rule is symmetric, so the result does not depend on which record is processed first.
     """

@@ -89,10 +89,9 @@ class Placement:
         )
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
-        """Check that the keys hash to this task's partition. A misplaced key raises TopologyError or
-        StateError, regardless of the error policy. If none of the step's inputs is repartitioned, it only
-        causes a warning.
-        """
+        """Check that the keys hash to this task's partition. If one does not, and another input of the step
+        is repartitioned, raise TopologyError; if no input is, only log a warning. A misplaced key from an
+        internal topic raises StateError. These errors are never skipped as bad records."""
         if not self._is_active or (key := self._misplaced(keys)) is None:
             return
         topics = [each.topic for each in self._readers[side] if each.role is Role.SOURCE]

@@ -19,7 +19,7 @@ from streamkeep.topic_partition import TopicPartition
 
 class Operator:
     """Runs one step of the topology in one task. This base class forwards its input unchanged, which is all
-    that `merge` needs. `side` is the index of one of the step's inputs."""
+    that `merge` needs. In the methods, `side` is the index of one of the step's inputs."""
 
     delay_ms = 0
     """How far the timestamps of this operator's future results may lag behind its input's watermark."""

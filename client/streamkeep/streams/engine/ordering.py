@@ -1,5 +1,7 @@
-"""Operators that buffer records until event time reaches them, and emit them in the order of their
-watermarks."""
+"""Operators that buffer records and release them in event-time order.
+
+Records are ordered by watermark: the event time that a record's source partition had reached at that record.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +26,11 @@ _watermark = itemgetter(3)
 
 
 class InOrder(StatefulOperator):
-    """Buffers records, and emits them in the order of their watermarks once this step's event time reaches
-    them.
+    """Buffers records, and emits them in the order of their watermarks.
 
-    A record's watermark is the event time that its source partition had reached at that record. The state
-    store holds the buffered records in sorted chunks, keyed by serial number.
+    A record's watermark is the event time that its source partition had reached at that record. The record is
+    emitted once this step's event time reaches that watermark. The state store holds the buffered records in
+    sorted chunks, which are numbered consecutively.
     """
 
     def __init__(self, step: Step, context: Context) -> None:

@@ -54,8 +54,8 @@ class Stored(Struct, Generic[S], omit_defaults=True):
 class ProcessOperator(StatefulOperator):
     """Implements `Stream.process`, with one instance of the user's `Process` class for each key.
 
-    A key's timer fires when the step's event time reaches it. If a record of that key has a watermark at or
-    past the timer, the timer fires first, before the record is handled.
+    A key's timer fires when the step's event time reaches it. It also fires just before a record of that key
+    is handled, if the record's source partition had already reached the timer's time.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
@@ -101,8 +101,8 @@ class ProcessOperator(StatefulOperator):
         """Fire the pending timers at the end of the input.
 
         New timers that are set meanwhile do not fire, because a repeating timer would keep the run from
-        ending. They stay pending until event time advances or their key gets a record. A second call
-        therefore does nothing, even in another process.
+        ending. Later calls skip those timers too, even in another process, until event time advances or their
+        key gets a record.
         """
         due = []
         for time, key in list(self._timers.pop_due(END_OF_TIME)):

@@ -226,8 +226,9 @@ def with_error_policy(reducer: Reducer, options: Options) -> Reducer:
 
 def _merge_failure(error: Exception) -> ProcessingError:
     return ProcessingError(
-        f"two states cannot be merged: {type(error).__name__}: {error}",
-        advice="A state covers many records, so it is never skipped. Fix the program, or reset the step.",
+        f"two partial aggregates of one key cannot be merged: {type(error).__name__}: {error}",
+        advice="This error cannot be skipped, because a partial aggregate covers many records. Fix the "
+        "program, or reset the step.",
     )
 
 

@@ -90,8 +90,8 @@ class CombiningSender(Sender):
     """Writes a repartition topic with pre-aggregated results instead of records: one for each key and window
     at each commit.
 
-    A pre-aggregated result cannot express a deletion. If a fold deletes a key's state, that key's records
-    since the last commit are therefore sent individually.
+    A pre-aggregated result cannot express a deletion. If the user's aggregation function deletes a key's
+    state by returning None, that key's records since the last commit are therefore sent individually.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
@@ -108,7 +108,8 @@ class CombiningSender(Sender):
         """The input batches since the last commit, each with its encoded keys and the indexes of its late or
         failed records.
 
-        They are kept so that a key's records can be sent individually if a fold deletes that key's state.
+        If the aggregation deletes a key's state, a pre-aggregated result cannot express that. The key's
+        original records are then sent from these batches instead.
         """
 
     def receive(self, batch: Columns, _side: int) -> None:

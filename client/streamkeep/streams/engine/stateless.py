@@ -59,8 +59,8 @@ class Records(Operator):
 
 
 class Branch(Operator):
-    """Implements one output of `branch`. Its input values are (branch number, value) pairs, and it keeps
-    those whose number is `step.config`."""
+    """Implements one output of `branch`. Its input values are (branch number, value) pairs. It emits the
+    values that have this output's number, and drops the rest."""
 
     def receive(self, batch: Columns, _side: int) -> None:
         mine = batch.take([index for index, pair in enumerate(batch.values) if pair[0] == self.step.config])

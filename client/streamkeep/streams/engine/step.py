@@ -49,7 +49,7 @@ class Step:
 
     role: Role
     action: str
-    """The operation that the user called, such as "map" or "1h.agg"."""
+    """The name of the step's operation, such as "map", or "1h.agg" for `agg` over one-hour windows."""
     name: str
     """The step's name, by default derived from its inputs and its action. A stateless step takes the name of
     its input, so that adding one does not rename any changelog topic."""

@@ -33,9 +33,9 @@ class TableJoin(StatefulOperator):
     """Joins two tables, storing the left and right value of each key. `step.config` is a `Join`."""
 
     is_looked_up = False
-    """Whether the resulting table is joined with a stream.
+    """Whether a stream-table join looks up rows in this join's result.
 
-    If so, a result's timestamp must not be earlier than that of either input row.
+    Such lookups go by time, so a result's timestamp must then not be earlier than that of either input row.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
@@ -62,9 +62,10 @@ class TableJoin(StatefulOperator):
         self.emit(batch.with_values(values))
 
     def _result_time(self, key: bytes, time: int, *, is_row: bool) -> int:
-        """Return the timestamp for an update of the joined table: `time`, or the time of the key's newest
-        input row if that is later. The newest row's time is kept in the state store, and `is_row` says
-        whether this update is a row, not a deletion.
+        """Return the timestamp for an update of the joined table: `time`, or the latest timestamp of any row
+        that either input has had for this key, if that is later.
+
+        `is_row` is False for a deletion, whose timestamp is not remembered for later calls.
         """
         if stored := self.store.get(RESERVED + key):
             time = max(time, int.from_bytes(stored[0]))

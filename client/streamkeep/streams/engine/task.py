@@ -49,10 +49,10 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     silent_ms: int = 0
     steps: dict[str, int] = msgspec.field(default_factory=dict)
     watermark_dated: int | None = None
-    """The time up to which a stream-table join's stored rows may have an earlier release's timestamps.
+    """The time up to which a stream-table join's stored rows may carry a watermark as their timestamp, as
+    older Streamkeep releases stored them.
 
-    See `TableLookup.watermark_dated`. None if the task has no such join, or if an earlier release made the
-    commit.
+    None if the task has no such join, or if such a release made the commit.
     """
 
 
@@ -179,7 +179,8 @@ class Task:
         """Return the inputs in `ready` that feed the table side of a stream-table join. They are processed
         before any stream, because the row that a stream record needs may be anywhere in the table's topic.
 
-        Return an empty list if a join's history of table rows has reached its size limit.
+        Reading ahead makes a join keep more old versions of rows. Once those reach their size limit, return
+        an empty list, so that the streams can catch up.
         """
         if any(each.is_full() for each in self._lookups):
             return []

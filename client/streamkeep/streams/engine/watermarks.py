@@ -10,9 +10,9 @@ from typing import NamedTuple
 from streamkeep.streams.times import NO_TIME
 
 _ROUNDS = 2
-"""How many more times every idle input must report that it is idle before event time advances without it.
+"""How many times all idle inputs must repeat their idle report before event time may advance past them.
 
-One report is not enough, because it may have been sent before the other inputs advanced.
+One repeat is not enough, because it may have been sent before the other inputs advanced.
 """
 
 
@@ -25,11 +25,10 @@ class Watermark(NamedTuple):
 
 
 class Frontier:
-    """Combines the watermarks of several inputs into one event time: the minimum over the inputs that are not
-    idle.
+    """Combines the watermarks of several inputs into one event time, which is normally their minimum.
 
-    An input that reported itself idle may have received records since, or its sender may have died. Event
-    time therefore moves past an idle input only after that input reports again that it is idle.
+    An idle input is left out of the minimum, but only after it has repeatedly reported that it is idle. A
+    single report could be outdated: the input may have received records since, or its sender may have died.
     """
 
     def __init__(self, inputs: Iterable[int]) -> None:
@@ -40,8 +39,8 @@ class Frontier:
         self._candidates: deque[int] = deque()
 
     def update(self, source: int, watermark: Watermark) -> Watermark | None:
-        """Record one input's watermark. Return the combined watermark, or None while other idle inputs have
-        yet to confirm that they are still idle."""
+        """Record the watermark of the input `source`, and return the combined watermark. Idle inputs report
+        repeatedly; for an idle report, return None until every idle input has reported once more."""
         self._times[source] = watermark.time
         self.time = max(self.time, min(self._times.values()))
         if not watermark.idle:

@@ -57,8 +57,9 @@ async def _retentions_ms(admin: Admin, topics: Iterable[str]) -> dict[str, int]:
 async def _output_topic_settings(admin: Admin, layout: Layout) -> dict[str, str]:
     """Return the retention setting for a new output topic, chosen so that no result expires before its input.
 
-    This is the longest retention of the source topics. It is unlimited if a source never expires, or if event
-    times are extracted from a source's values. Table topics count only if the application reads no stream.
+    This is the longest retention of the topics read as streams or, if there are none, of those read as
+    tables. It is unlimited if one of them never expires. It is also unlimited if event times are extracted
+    from record values, because results may then have timestamps far older than their input records.
     """
     sources = [
         step for step in layout.graph.steps if step.role is Role.SOURCE and step.topic in layout.external
@@ -93,8 +94,10 @@ class RetentionWarnings:
 
 @dataclass(frozen=True, slots=True)
 class Deployment:
-    """An application whose topics exist and have been checked, as returned by `deploy`. Processes with
-    compatible topologies get the same `client_id`.
+    """An application whose topics exist and have been checked, as returned by `deploy`.
+
+    `client_id` is the id with which this process joins the consumer group. It is the same for all compatible
+    topologies, so a member with another id is running an incompatible program.
     """
 
     layout: Layout
@@ -112,8 +115,9 @@ class Deployment:
             if not incompatible:
                 return
         raise TopologyError(
-            f"the name '{self.layout.graph.app}' is in use by a program with other topics, stateful steps or "
-            f"`until` (member {incompatible[0].member_id}, client {incompatible[0].client_id})",
+            f"the name '{self.layout.graph.app}' is in use by a program with other topics, stateful "
+            f"steps or `until` argument of run() (member {incompatible[0].member_id}, client "
+            f"{incompatible[0].client_id})",
             advice="Choose another name, or stop all processes of the old version first.",
         )
 

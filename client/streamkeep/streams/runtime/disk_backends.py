@@ -38,8 +38,8 @@ class Checkpoint(msgspec.Struct):
 
 
 class DiskBackend(ABC):
-    """A local copy of a changelog partition on disk. `checkpoint` is read from the store, or is `empty` if
-    the store is new."""
+    """An on-disk state store that holds the contents of one changelog partition. Its `checkpoint` attribute
+    says how far the changelog has been applied. A new store starts with the checkpoint passed as `empty`."""
 
     def __init__(self, directory: Path, empty: Checkpoint, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms

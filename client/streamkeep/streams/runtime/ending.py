@@ -20,11 +20,11 @@ from streamkeep.topic_partition import TopicPartition
 
 _GROUP_POLL_S = 0.2
 _STALL_TIMEOUT_S = 3.0
-"""How long a process waits to leave an `until="end"` run if the group's offsets stall short of its end
-offsets.
+"""How long a process in `App.run(until="end")` waits for the group's committed offsets to advance, before it
+may leave the remaining work to another process.
 
-They can stall because processes that started earlier stop at lower offsets. Leaving too early costs only
-parallelism.
+The offsets may never reach this process's end offsets, because processes that started earlier stop at lower
+ones. Leaving too early is safe: the remaining work just runs in fewer processes.
 """
 
 
@@ -58,9 +58,9 @@ class Ending:
         return on_loop(self._another_member_will_finish, worker.session.member)
 
     def wait_for_finish(self) -> bool:
-        """Wait, after leaving the group, until some process has finished the run. Return False if this
-        process is stopped first, or if all others left without finishing, in which case this one must
-        rejoin."""
+        """After leaving the group at the end of `App.run(until="end")`, wait until another process has closed
+        the remaining windows. Return False if this process is stopped first, or if all others left without
+        doing so. In the latter case, the caller must rejoin the group and do that work."""
         while True:
             members = on_loop(self._registry.members)
             if on_loop(self._registry.last_finish) != self._last_finish:
@@ -99,10 +99,10 @@ class Ending:
         return len(worker.tasks) == len(self._layout.tasks)
 
     async def _another_member_will_finish(self, member: Member) -> bool:
-        """Return whether this process can leave it to another group member to finish the run.
+        """Return whether this process may leave the group now, at the end of `App.run(until="end")`.
 
-        The member with the smallest id finishes it. The others wait to leave until the group has read the
-        source topics to their ends, or its committed offsets have stopped advancing.
+        One process must stay to close the remaining windows: the member with the smallest id. Any other may
+        leave once the group has read the source topics to their ends, or its committed offsets have stalled.
         """
         committed = await member.committed(self.ends)
         progress = {each: at.offset if at else self._starts[each] for each, at in committed.items()}

@@ -30,9 +30,8 @@ class Published(NamedTuple):
     finish_restores: Callable[[], None]
 
     def loaded(self, topic: str) -> list[Task]:
-        """Return the tasks that may answer queries for the changelog `topic`. Tasks that are still on their
-        initial load of that table are left out.
-        """
+        """Return the tasks that can answer queries on the table whose changelog is `topic`. Tasks that are
+        still loading that table for the first time are left out."""
         return [task for task in self.tasks if (topic, task.context.partition) not in self.loading]
 
 
@@ -77,7 +76,10 @@ class LiveState(Queries):
 
     def wait_until_ready(self, timeout_s: float | None) -> None:
         if self._is_runner():
-            raise RuntimeError("the thread that runs the application cannot wait until it is ready")
+            raise RuntimeError(
+                "the thread that runs the application cannot wait until it is ready, because that "
+                "would block the application; wait in another thread"
+            )
         with self.lock:
             self._wait(self._why_not_ready, timeout_s)
 

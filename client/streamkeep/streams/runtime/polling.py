@@ -26,7 +26,8 @@ class Polled(NamedTuple):
 
 
 async def join(member: Member, tied: Sequence[Sequence[str]]) -> None:
-    """Subscribe to the input topics of all sub-topologies."""
+    """Subscribe to the application's input topics. `tied` lists them in groups, one per sub-topology. Within
+    a group, partitions with the same number are assigned to the same member."""
     await member.subscribe(
         [topic for topics in tied for topic in topics],
         tied=[topics for topics in tied if len(topics) > 1],

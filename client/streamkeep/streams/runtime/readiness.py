@@ -13,9 +13,10 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_proto.v1.groups_pb2 import MemberInfo
 
 _SETTLE_S = 3.0
-"""How long a process waits after joining its group before it assumes that the tasks it lacks run elsewhere.
+"""How long a process waits for more tasks after joining its group, before it may consider itself ready.
 
-It gets its own tasks only after their previous owners have released them.
+A task arrives only after its previous owner has released it. Until then, the process cannot tell whether that
+task will be its own.
 """
 _MEMBER_CHECK_S = 0.5
 
@@ -33,7 +34,8 @@ class Readiness:
         self._task_count = len(layout.tasks)
         self._partitions = {each for spec in layout.tasks for each in spec.inputs}
         self._topics = ["", *(step.topic for step in layout.graph.steps if step.role in STATEFUL)]
-        """The changelog topics, plus "", which makes a stateless application wait for its tasks too."""
+        """The changelog topics whose readiness is tracked. The extra entry "" stands for the application as a
+        whole, so that one without changelogs is also reported as not ready until it has its tasks."""
         self._tables = {
             step.inputs[0].topic: step.topic for step in layout.graph.steps if step.role is Role.TABLE
         }

@@ -47,7 +47,11 @@ class Registry:
         try:
             about = msgspec.json.decode(data, type=About)
         except msgspec.DecodeError as error:
-            raise TopologyError(f"topic '{self.topic}' does not describe an application: {error}") from error
+            raise TopologyError(
+                f"topic '{self.topic}' does not describe an application: {error}; it should hold the "
+                "application's topology, so if another program uses this topic, choose another "
+                "application name"
+            ) from error
         if about.version != VERSION:
             raise TopologyError(f"application '{self._app}' was run by a newer release of Streamkeep")
         return about
@@ -75,8 +79,9 @@ class Registry:
         """Reset the application: delete the state of the named steps, or all state and offsets if `steps` is
         empty. Return the deleted topics.
 
-        The topology recorded in `<app>.about` is updated last. If a reset is interrupted, the application
-        therefore refuses to start until the reset is repeated.
+        The topology recorded in `<app>.about` is updated last. After an interrupted reset, it still lists the
+        deleted topics, so the application finds them missing and refuses to start until the reset is
+        repeated.
         """
         if members := await self.members():
             raise GroupNotEmptyError(

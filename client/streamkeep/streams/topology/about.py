@@ -25,7 +25,8 @@ class InternalTopic(Struct):
     step: str
     traits: list[str]
     copies: list[str]
-    """For a join, the changelog topics of the input tables whose rows the join copies into its own store."""
+    """If this topic is a join's changelog, it holds copies of rows from the joined tables. This field names
+    those tables by their own changelog topics."""
     fields: list[str] | None = None
     """The dotted paths of all fields in the step's state, at any depth.
 
@@ -115,9 +116,9 @@ def check_compatible(app: str, stored: About, current: About) -> None:
 def successor(stored: About, current: About) -> About:
     """Return the topology description to record in `<app>.about` in place of `stored`.
 
-    It is `current`, except that a step whose state fields were never recorded still gets none. The current
-    program's fields may not match what an earlier release stored, so such state is checked when it is read
-    instead.
+    It is `current`, with one exception. Older releases did not record the field names of a step's state. If
+    `stored` lacks them, they stay unrecorded, because the existing state may not have the current program's
+    fields. That state is checked when it is read instead.
     """
     unknown = {topic for topic, old in stored.internal.items() if old.fields is None}
     internal = {

@@ -83,7 +83,10 @@ class Graph:
         and its action.
         """
         if not isinstance(name, str):
-            raise TypeError("name= is the step's name and must be a string; rename the aggregate")
+            raise TypeError(
+                "name= is the step's name and must be a string; rename the aggregate if you meant to "
+                "call it 'name'"
+            )
         left, *others = inputs
         for other in others:
             check_same_keys(left.name, left.key, other.name, other.key)

@@ -76,8 +76,9 @@ class Layout:
             smallest = min(known, key=known.__getitem__)
             raise TopologyError(
                 f"topics that are joined need the same number of partitions, but {counts}",
-                advice="Put a key_by before the join, read the table with everywhere=True, or, while the "
-                f"topic is still empty: streamctl topic add-partitions {smallest} {count}",
+                advice="Put a key_by before the join, read the table with everywhere=True (a full copy in "
+                f"every process), or, while '{smallest}' is still empty: streamctl topic add-partitions "
+                f"{smallest} {count}",
             )
         self.topic_partitions |= dict.fromkeys(topics, count)
 

@@ -113,8 +113,8 @@ class _Planner:
             return stream
         if not is_read and underlying_table(table).role is Role.TABLE_JOIN:
             raise TopologyError(
-                f"step '{step.name}' joins a stream with a join of aggregated tables, "
-                "whose updates are not in time order",
+                f"step '{step.name}' joins a stream with a table that is itself a join of aggregated "
+                "tables; that table's updates are not in time order",
                 advice="Join the stream with one of the tables, and the result with the other.",
             )
         return self._buffer(WaitForTable, f"{step.name}.waiting", stream, table)

@@ -24,8 +24,8 @@ of records.
 _REJECTED = RESERVED + b"\x00"
 """The prefix of the store keys that mark a row version as rejected by a filter rather than deleted.
 
-The version's time and the row's key follow the prefix. Other internal keys never have a zero byte in this
-position, so they cannot clash.
+The version's time and the row's key follow the prefix. No other internal key has a zero byte right after
+RESERVED, so the keys cannot clash.
 """
 
 _PAGE_BYTES = 4 * KIB
@@ -49,9 +49,8 @@ class History:
         self._bounds: dict[bytes, list[int]] = {}
         self._deletions: dict[bytes, list[int]] = {}
         self._second_versions = Timers()
-        """For each key with several versions, the time at which its oldest version was replaced by
-        the next.
-        """
+        """For each key with several versions, the timestamp of its second-oldest version. From that time on,
+        the oldest version is obsolete."""
 
     def resume(self) -> None:
         """Rebuild the in-memory indexes of row versions from the restored state store."""
@@ -89,8 +88,9 @@ class History:
         """Add a version of a row, valid from `time` until the key's next version. `data` is None if a filter
         has rejected the row.
 
-        If the key has a stored deletion later than `time`, the new version replaces everything from `time` up
-        to and including that deletion. A tombstone must not delete a row that follows it in the topic.
+        A row that follows a tombstone in the topic must survive, even if its timestamp is earlier. So if the
+        key has a stored deletion later than `time`, all versions from `time` through that deletion are
+        removed.
         """
         if not self._append(key, time, data):
             deletions = self._deletions.get(key)

@@ -17,7 +17,10 @@ from streamkeep.streams.times import END_OF_TIME
 
 
 def _refuse_delete() -> None:
-    raise ValueError("add returned None, but a fold over sliding windows cannot delete its state")
+    raise ValueError(
+        "the fold's add function returned None, which asks to delete the key's state, but a fold over "
+        "sliding windows cannot delete its state"
+    )
 
 
 class SlidingWindows(WindowOperator):
@@ -69,8 +72,8 @@ class SlidingWindows(WindowOperator):
     def close_future(self) -> None:
         """At the end of the input, emit all windows that are still open, without advancing event time.
 
-        For each window, only the state of its last millisecond is deleted. The states of earlier milliseconds
-        stay, because windows of the next run may include them.
+        State is stored as one partial aggregate per key and millisecond. Only the last of each emitted window
+        is deleted, because new windows may need the earlier ones if the application is run again.
         """
         for time, key in self._close(END_OF_TIME):
             self._slices.remove(time, key)

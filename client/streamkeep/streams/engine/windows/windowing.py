@@ -42,17 +42,16 @@ class WindowOperator(StatefulOperator, ABC):
         """
 
     def close_future(self) -> None:
-        """Emit and delete all windows that are still open at the end of the input, without advancing event
-        time.
-        """
+        """At the end of the input, emit and delete the windows that are still open because they end in the
+        future. Event time does not advance."""
         self.on_time(END_OF_TIME)
 
     def finish(self) -> None:
         """Close all windows at the end of the input.
 
         Event time advances just far enough to close them, so that a later run can still open the following
-        windows. Windows that lie ahead of the wall clock are closed without advancing event time. Otherwise
-        one record with a wrong timestamp would make all later records late.
+        windows. It does not advance for windows that lie ahead of the wall clock: if it did, one record with
+        a timestamp far in the future would make all later records late.
         """
         last_end = max(self.open_ends(self.context.environment.latest_time()), default=NO_TIME)
         self.frontier.time = max(self.frontier.time, last_end + self.window.grace_ms)
