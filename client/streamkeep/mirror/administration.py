@@ -37,7 +37,8 @@ async def describe_link(admin: Admin, client: Client, name: str) -> MirrorStatus
     except UnknownTopicError:
         raise UnknownTopicError(
             f"there is no mirror link '{name}' that copies into this cluster",
-            advice="Only the destination knows a link; `streamctl mirror list` shows its links.",
+            advice="A link is stored in the cluster that it copies into. Run `streamctl mirror list` "
+            "against that cluster.",
         ) from None
     topics, processes = await topics_of_link(client, name), await _count_processes(admin, name)
     try:

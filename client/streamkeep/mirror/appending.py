@@ -95,7 +95,7 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
 
     @property
     def is_idle(self) -> bool:
-        """Whether the leader has stored everything that was sent."""
+        """Whether the partition's leader has acknowledged every append that was sent."""
         return not self._unanswered
 
     def append(self, frames: bytes, next_offset: int, on_stored: Callable[[], None] | None = None) -> None:
@@ -126,7 +126,9 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
         )
 
     async def abort_open_transactions(self) -> None:
-        """Append an abort marker for each open transaction of a topic that is being promoted."""
+        """Append an abort marker for each open transaction in the partition. This is a step in making a
+        mirror topic writable.
+        """
         self._push(abort_open_transactions=True)
         self.end_offset = (await self.flush()).end_offset
 

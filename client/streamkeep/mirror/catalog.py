@@ -36,7 +36,9 @@ class Catalog:
         self._expires_s = float("-inf")
 
     async def read(self) -> Topics:
-        """Return the current descriptions. The caller must not change them."""
+        """Return the current descriptions of the selected topics. They are cached, so the caller must not
+        change them.
+        """
         client = self._client
         metadata = await client.coordinators.ask(
             Target.ANY,

@@ -39,7 +39,9 @@ def decode(metadata: str) -> MirrorCheckpoint:
 
 
 def epoch_at(checkpoint: MirrorCheckpoint, offset: int) -> int:
-    """Return the source's leader epoch of the record at `offset`, or 0 if it is unknown."""
+    """Return the leader epoch that the mirrored record at `offset` had in the source cluster, or 0 if
+    `checkpoint` does not list it.
+    """
     runs = reversed(checkpoint.epochs)
     return next((each.epoch for each in runs if each.start_offset <= offset), UNKNOWN_EPOCH)
 
@@ -52,8 +54,11 @@ def has_records(checkpoint: MirrorCheckpoint) -> bool:
 
 
 def seeded(checkpoint: MirrorCheckpoint, seed: EpochSeed, partition: int) -> MirrorCheckpoint:
-    """Return the checkpoint to continue from. If a switchover or a failback has made the topic a mirror since
-    `checkpoint` was written, return a new one with the source epoch that the operation stored in `seed`.
+    """Return the checkpoint (saved copy progress) from which a mirror partition continues.
+
+    When a writable topic is turned into a mirror, `seed` is stored with the source's leader epoch for each
+    partition's last record. If that happened after `checkpoint` was written, the result is a new checkpoint
+    with that epoch. Otherwise it is `checkpoint`.
     """
     if seed.mirror_version <= checkpoint.seed_version:
         return checkpoint
@@ -62,14 +67,18 @@ def seeded(checkpoint: MirrorCheckpoint, seed: EpochSeed, partition: int) -> Mir
 
 
 def ending_at(checkpoint: MirrorCheckpoint, end_offset: int) -> MirrorCheckpoint:
-    """Return the checkpoint without the source epochs that begin at or after `end_offset`, the mirror's log
-    end. Their batches were never appended.
+    """Return a mirror partition's checkpoint (its saved copy progress), trimmed to the log end `end_offset`.
+
+    A checkpoint lists each of the source's leader epochs before its batches are appended. This drops the
+    epochs that begin at or after `end_offset`, whose batches the mirror does not have.
     """
     return with_epochs(checkpoint, (each for each in checkpoint.epochs if each.start_offset < end_offset))
 
 
 def with_epochs(checkpoint: MirrorCheckpoint, epochs: Iterable[SourceEpoch]) -> MirrorCheckpoint:
-    """Return the checkpoint with these epochs instead of its own."""
+    """Return a copy of `checkpoint` whose list of the source's leader epochs is replaced by the last
+    MAX_EPOCHS of `epochs`.
+    """
     changed = _copy(checkpoint)
     del changed.epochs[:]
     changed.epochs.extend(list(epochs)[-MAX_EPOCHS:])
@@ -77,7 +86,9 @@ def with_epochs(checkpoint: MirrorCheckpoint, epochs: Iterable[SourceEpoch]) -> 
 
 
 def with_error(checkpoint: MirrorCheckpoint, error: str) -> MirrorCheckpoint:
-    """Return the checkpoint with the reason why the partition is not being copied, or "" if it is."""
+    """Return a copy of `checkpoint` that stores `error`, the reason why copying the partition has stopped. An
+    empty `error` clears the reason.
+    """
     changed = _copy(checkpoint)
     changed.error = error.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
     return changed
@@ -89,8 +100,9 @@ def before_append(
     """Return the checkpoint to commit before `chunk` is appended to a mirror that ends at `end_offset`. It
     records the chunk's source epoch and any gap before the chunk.
 
-    `compacted_end` is the offset up to which the source was compacted after the chunk was fetched. `start` is
-    the source's state before the fetch began. If nothing changes, the result is the same object.
+    `compacted_end` is the offset up to which the source is compacted; it must be read after fetching the
+    chunk. `start` is the source's state before the fetch began. If nothing changes, the result is the same
+    object.
     """
     epochs = []
     if chunk.base_offset > end_offset:
@@ -117,10 +129,12 @@ def may_have_missed_tombstones(
     """Return whether the mirror may hold a record whose tombstone or transaction marker the source has
     dropped before it was copied.
 
-    Call this when a fetched batch reports dropped tombstones; `now` is the source's current state. A replica
-    drops a tombstone `retention_ms` after it has removed the records that the tombstone deletes. A mirror is
-    therefore safe if `lag_ms`, the age of its latest restore point, is less than that. It is also safe if it
-    was copied from one leader, either in less than that time or while compaction did not advance.
+    Call this when a fetched batch reports dropped tombstones; `now` is the source's current state.
+
+    A replica keeps a tombstone for `retention_ms` after compacting the records that it deletes. Nothing was
+    missed if the mirror's lag, `lag_ms`, is less than that. Nor was anything missed if the whole copy came
+    from one leader, and that leader had no chance to both compact a copied record and drop its tombstone:
+    either copying began less than `retention_ms` ago, or compaction has not advanced since.
     """
     if not has_records(checkpoint) or (lag_ms is not None and 0 <= lag_ms < retention_ms):
         return False
@@ -142,8 +156,10 @@ def common_end(checkpoint: MirrorCheckpoint, end_offset: int, source_epoch: int,
 
 
 def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
-    """Return the checkpoint with `cut` as its pending truncation, and with its count of truncations raised.
-    Restarting the log after a gap in the source's offsets is not counted.
+    """Return a copy of `checkpoint` that lists `cut` as a truncation still to be carried out.
+
+    This also increments the checkpoint's truncation counter, unless `cut` only restarts the log at a later
+    offset to skip records that the source has deleted.
     """
     changed = _copy(checkpoint)
     changed.pending_cut.CopyFrom(cut)
@@ -152,8 +168,10 @@ def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
 
 
 def is_applied(cut: MirrorCut, mirror: MirrorRecord) -> bool:
-    """Return whether the pending truncation `cut` has been carried out: the topic's metadata has a truncation
-    of the same partition with a later leader epoch.
+    """Return whether the planned truncation `cut` has been carried out.
+
+    `cut` has the partition's leader epoch from when it was planned. Carrying it out raises the epoch and adds
+    an entry to `mirror.cuts`, so this looks there for an entry with a later epoch.
     """
     return any(
         each.partition == cut.partition and each.leader_epoch > cut.leader_epoch for each in mirror.cuts
@@ -161,7 +179,12 @@ def is_applied(cut: MirrorCut, mirror: MirrorRecord) -> bool:
 
 
 def after_cut(checkpoint: MirrorCheckpoint, end_offset: int, *, is_empty: bool) -> MirrorCheckpoint:
-    """Return the checkpoint once its pending truncation is done and the mirror ends at `end_offset`."""
+    """Return a mirror partition's checkpoint (its saved copy progress) as it should be after the truncation
+    that it lists as pending.
+
+    `end_offset` is the new log end. `is_empty` means that no records remain, so that all of the source's
+    leader epochs are dropped.
+    """
     is_restart = is_empty or checkpoint.pending_cut.kind == CUT_RESTART
     changed = with_epochs(checkpoint, ()) if is_restart else ending_at(checkpoint, end_offset)
     changed.ClearField("pending_cut")

@@ -77,7 +77,9 @@ class Endpoint:
     def client(self, **options: Any) -> Client:
         """Return a new client of this Streamkeep cluster. `options` are passed to `Client`."""
         if self.is_kafka:
-            raise LinkFileError(f"{self.bootstrap} is a Kafka cluster, but this needs a Streamkeep cluster")
+            raise LinkFileError(
+                f"{self.bootstrap} is a Kafka cluster, but this operation needs a Streamkeep cluster"
+            )
         return Client(self.bootstrap, tls=self.security.tls, credentials=self.security.credentials, **options)
 
 
@@ -119,7 +121,10 @@ class LinkConfig:
         if self.compression not in _CODECS:
             raise LinkFileError(f"`compression` must be one of {', '.join(_CODECS)}")
         if self.compression != "none" and not self.source.is_kafka:
-            raise LinkFileError("`compression` applies only to Kafka: other batches are copied as they are")
+            raise LinkFileError(
+                "`compression` applies only to Kafka sources: batches from a Streamkeep source keep their "
+                "compression, so remove the setting"
+            )
 
     @classmethod
     def load(cls, path: str | os.PathLike[str], find_context: FindContext | None = None) -> LinkConfig:
@@ -150,15 +155,13 @@ class LinkConfig:
         return not is_local and _matches(topic, self.topics) and not _matches(topic, self.exclude_topics)
 
     def selects_group(self, group: str) -> bool:
-        """Return whether the link copies this group's offsets. The groups that link processes form are never
-        copied.
-        """
+        """Return whether this group's offsets are copied. Mirror links' own internal groups never are."""
         is_local = group.startswith(STATE_PREFIX)
         return not is_local and _matches(group, self.groups) and not _matches(group, self.exclude_groups)
 
 
 def is_link_name(name: object) -> bool:
-    """Return whether `name` is a valid name for a link."""
+    """Return whether `name` is valid for a mirror link (the job that copies topics between clusters)."""
     return isinstance(name, str) and _NAME.fullmatch(name) is not None
 
 
@@ -218,7 +221,10 @@ def _endpoint_of(given: object, find_context: FindContext | None) -> Endpoint:
     if isinstance(given, str):
         given = {"bootstrap" if ":" in resolve_references(given) else "context": given}
     if not isinstance(given, dict):
-        raise LinkFileError("expected the name of a context, an address or a table")
+        raise LinkFileError(
+            "expected the name of a context (a cluster saved in streamctl), a host:port address, or a "
+            "TOML table of connection settings"
+        )
     _check_keys(given, ("context", "bootstrap", *_SECURITY_KEYS, "kafka"), "move it above the first table")
     options = {key: _text(key, value) for key, value in given.items() if key != "kafka"}
     if ("context" in options) == ("bootstrap" in options):
@@ -228,7 +234,10 @@ def _endpoint_of(given: object, find_context: FindContext | None) -> Endpoint:
         bootstrap, options = _with_context(context, options, find_context)
     if bootstrap.startswith(KAFKA_SCHEME):
         if options:
-            raise LinkFileError(f"`{next(iter(options))}` does not apply to Kafka: use the table `kafka`")
+            raise LinkFileError(
+                f"`{next(iter(options))}` does not apply to Kafka clusters: put Kafka client properties in "
+                "this cluster's `kafka` table instead"
+            )
         return Endpoint(bootstrap, kafka=_kafka_properties(given.get("kafka", {})))
     if "kafka" in given:
         raise LinkFileError(f"the table `kafka` needs an address that starts with {KAFKA_SCHEME}")
@@ -240,9 +249,14 @@ def _endpoint_of(given: object, find_context: FindContext | None) -> Endpoint:
 def _with_context(
     context: str, options: dict[str, str], find_context: FindContext | None
 ) -> tuple[str, dict[str, str]]:
-    """Return a context's addresses, and its security options overridden by those of the link file."""
+    """Look up `context`, the name of a cluster saved in streamctl, and return the cluster's bootstrap
+    addresses and security options. `options`, from the link file, override the saved options.
+    """
     if find_context is None:
-        raise LinkFileError(f"'{context}' is not host:port, and only streamctl can look up contexts")
+        raise LinkFileError(
+            f"'{context}' is not host:port, and only streamctl can look up contexts (saved cluster names); "
+            "give the cluster's address instead"
+        )
     bootstrap, stored = find_context(context)
     replaced: Collection[str] = ()
     if options.keys() & {"user", "token", "token_file"}:

@@ -64,8 +64,8 @@ Commit = Callable[[CommittedOffset], Awaitable[None]]
 
 
 class _CutAnnounced(Exception):  # noqa: N818 - this is control flow, not an error
-    """Raised to end a copy attempt that has decided on or made a truncation of the mirror. The next attempt
-    completes the truncation.
+    """Raised to restart copying after each step of truncating a mirror partition: once the decision is saved,
+    and once the log is truncated. The next attempt performs the next step.
     """
 
 
@@ -191,8 +191,9 @@ class _Attempt:
     # --- where to begin ---
 
     async def _resume(self) -> None:
-        """Reconcile the checkpoint with the mirror's log before copying: complete any pending truncation, and
-        drop the source epochs whose batches were never appended.
+        """Make the partition's checkpoint (its saved copy progress) agree with the mirror's log before
+        copying resumes. This completes any pending truncation, and drops the leader epochs that were saved
+        for batches that were never appended.
         """
         start, end = self._appender.stored.log_start_offset, self._appender.end_offset
         if self._checkpoint.HasField("pending_cut"):
@@ -202,11 +203,11 @@ class _Attempt:
             await self._return_to_point()
 
     async def _return_to_point(self) -> None:
-        """Recover from a checkpoint that has lost the source's leader epochs, as when the link's committed
-        offsets expire.
+        """Recover after losing the list of the source's leader epochs, which is needed to detect divergence.
 
-        The mirror is truncated to the stored restore point, whose epoch is known. Without a usable restore
-        point, the partition is copied again from its start.
+        The list is stored in committed group offsets, which can expire. The mirror is truncated to the last
+        stored restore point (a consistent snapshot of the source's offsets), which includes an epoch. If
+        there is no usable one, the partition is copied again from its start.
         """
         stored = self._destination.state.point_of(self._mirror)
         point = point_of_partition(stored, self._mirror, self._topic_partition.partition)
@@ -327,8 +328,11 @@ class _Attempt:
             await self._announce_cut(0, CUT_RESTART)
 
     async def _prepare_for(self, chunk: Chunk, compacted_end: int) -> None:
-        """Prepare to append a chunk: commit its source epoch in the checkpoint, and fill any gap between the
-        mirror's log end and the chunk.
+        """Prepare the mirror partition for appending `chunk`.
+
+        This saves the leader epoch that the chunk had in the source, and `compacted_end`, the offset up to
+        which the source is compacted. If the chunk begins after the mirror's log end, the log is advanced to
+        it.
         """
         before, end = self._checkpoint, self._appender.end_offset
         checkpoint = checkpoints.before_append(
@@ -357,8 +361,9 @@ class _Attempt:
         self._has_worked = True
 
     def _report(self) -> None:
-        """Send the mirror's leader the link's lag, and the offsets below which it may delete and compact
-        records. These values come from the stored restore point.
+        """Tell the mirror partition's leader how far copying lags, and below which offsets it may delete and
+        compact records. These values come from the last stored restore point (a consistent snapshot of the
+        source's offsets).
         """
         now_s, stored = self._clock.monotonic(), self._destination.state.point_of(self._mirror)
         is_due = stored is not self._reported_point or now_s >= self._reported_s + REPORT_S
@@ -379,7 +384,7 @@ class _Attempt:
     async def _commit_progress(self) -> None:
         has_moved = self._appender.stored.end_offset != self._committed_offset
         if self._has_worked and self._checkpoint.error:
-            _logger.info("%s is being copied again", self._topic_partition)
+            _logger.info("copying of %s has resumed after an error", self._topic_partition)
             await self._commit(checkpoints.with_error(self._checkpoint, ""))
         elif has_moved and self._clock.monotonic() >= self._committed_s + COMMIT_S:
             await self._commit(self._checkpoint)

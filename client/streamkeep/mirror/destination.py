@@ -19,8 +19,8 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 class Destination:
     """The destination cluster's topics and the link's stored state, as of the last `refresh`.
 
-    `state` is always read after `topics`. It therefore has the source epochs that a switchover or a failback
-    stores just before it makes a topic a mirror.
+    `refresh` reads the topics first and the state second. An operation that turns a topic into a mirror
+    writes them in the opposite order, so the state is never too old for a mirror that `refresh` has seen.
     """
 
     def __init__(self, client: Client, config: LinkConfig) -> None:
@@ -30,7 +30,9 @@ class Destination:
         self.state = LinkState()
         self.cluster_id = ""
         self.topics: dict[str, TopicInfo] = {}
-        """The topics that the link has copied, and all others whose names it selects."""
+        """The destination cluster's topics that belong to this mirror link, or whose names match its topic
+        patterns.
+        """
         self.mirrors: dict[str, TopicInfo] = {}
         """The selected topics to which the link may append."""
         self.on_refresh: Callable[[], None] = lambda: None

@@ -1,8 +1,8 @@
 """Saves the committed records that a truncation will remove from a partition, in the topic
 `<topic>.diverged`.
 
-A *cut* is a truncation at an offset, and the *tail* is what it removes. Besides the tail's own records, a cut
-loses the earlier records of any transaction whose commit marker is in the tail.
+These are the committed records after the truncation offset (the *tail*), and also the earlier records of any
+transaction whose commit marker is in the tail, because that transaction no longer counts as committed.
 """
 
 from __future__ import annotations
@@ -110,12 +110,14 @@ class LogReader:
         await self._fetcher.aclose()
 
     async def _check_reaches(self, partition: TopicPartition, end_offset: int) -> None:
-        """Raise OffsetOutOfRangeError if the log ends before `end_offset`, so that a fetch would hang."""
+        """Raise OffsetOutOfRangeError if the log ends before `end_offset`. Without this check, reading up to
+        that offset would wait forever.
+        """
         listed = await Admin(self.client).list_offsets({partition: "latest"})
         if (latest := listed.values_or_raise()[partition].offset) < end_offset:
             raise OffsetOutOfRangeError(
                 f"{partition} was truncated from offset {end_offset} to {latest} while it was being read",
-                advice="Another mirror command may have cut it. Run this command again.",
+                advice="Another mirror command may have truncated it. Run this command again.",
             )
 
 
@@ -125,7 +127,7 @@ class _Open(NamedTuple):
     first_offset: int
     records: int
     is_whole: bool
-    """Whether the transaction is known to have no earlier batch in the partition."""
+    """Whether the scan is known to have seen the transaction's first batch in this partition."""
 
 
 class Tail:
@@ -139,15 +141,17 @@ class Tail:
     def __init__(self, offset: int) -> None:
         self.offset = offset
         self.first_offset = offset
-        """A lower bound on the offsets of the records that the truncation loses."""
+        """No committed record below this offset is lost by truncating the log at `offset`. It is lower than
+        `offset` if a transaction that began earlier would lose its commit marker.
+        """
         self.records = 0
         """The number of committed records that the truncation loses."""
         self.lacks_beginning = False
         self._open: dict[int, _Open] = {}
         self._ended: set[int] = set()
         self._committed: dict[int, list[int]] = {}
-        """For each producer, the first offset and the marker's offset of each transaction whose commit marker
-        the truncation removes.
+        """For each producer, the first and last offsets of its transactions whose commit markers would be
+        removed by truncating the log at `offset`.
         """
 
     def add(self, batch: FrameHeader, frame: bytes) -> None:
@@ -164,8 +168,8 @@ class Tail:
             self.records += sum(each >= self.offset for each in decode_frame(frame).offsets)
 
     def first_lost_offset(self, batch: FrameHeader) -> int:
-        """Return the offset from which the batch's records count as committed records that the truncation
-        loses. If none does, the result is at or beyond the batch's end.
+        """Return the offset from which the records of `batch` are committed, but would be lost by truncating
+        the log at `self.offset`. If the batch has no such records, the result is at or beyond its end.
         """
         if not batch.attributes & TRANSACTIONAL:
             return self.offset
@@ -195,8 +199,8 @@ async def find_tail(
     """Read a partition up to `end_offset`, and find the committed records that a truncation at `offset`
     loses.
 
-    `stable_offset`, if known, limits how far back the search goes. No transaction that is open at `offset`
-    may have begun before it.
+    `stable_offset`, if known, limits how far back the search goes. The caller guarantees that every
+    transaction that is open at `offset` began at or after `stable_offset`.
     """
     if offset >= end_offset:
         return Tail(offset)
@@ -268,8 +272,8 @@ class DivergedWriter:
     async def _lost(
         self, partition: TopicPartition, tail: Tail, start: int, end_offset: int
     ) -> AsyncGenerator[tuple[RecordColumns, int], None]:
-        """Yield each committed record that the truncation loses, from offset `start` on, as its batch and its
-        index in the batch.
+        """Yield a (decoded batch, index in the batch) pair for each committed record from offset `start` on
+        that would be lost by the truncation that `tail` describes.
         """
         async with aclosing(self._logs.frames(partition, start, end_offset)) as batches:
             async for batch, frame in batches:
@@ -281,7 +285,9 @@ class DivergedWriter:
                             yield records, index
 
     async def _prepare(self, topic: str) -> Producer[bytes, bytes]:
-        """Make sure that the topic's `.diverged` topic has enough partitions, and return the producer."""
+        """Make sure that `<topic>.diverged`, which receives the records truncated from `topic`, exists with
+        enough partitions. Returns the producer that writes to it.
+        """
         async with self._preparing:
             if topic not in self._prepared:
                 await self._create(
@@ -349,10 +355,11 @@ async def _acknowledged(pending: list[Delivery]) -> None:
 async def save_tail(
     client: Client, topic: str, partition: int, offset: int, end_offset: int, *, label: str
 ) -> int:
-    """Save the committed records that a truncation at `offset` would lose in `<topic>.diverged`, and return
-    their number.
+    """Copy to the topic `<topic>.diverged` the committed records that truncating the partition at `offset`
+    would lose. Returns their number.
 
-    `end_offset` is the partition's log end. See `DivergedWriter.save` for `label`.
+    `end_offset` is the partition's log end. `label` identifies the truncation, so that repeating an
+    interrupted call with the same label continues where it stopped.
     """
     source = TopicPartition(topic, partition)
     async with aclosing(LogReader(client)) as logs, DivergedWriter(logs) as writer:

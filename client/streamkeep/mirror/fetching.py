@@ -30,8 +30,9 @@ buffer limits the throughput of a single connection.
 
 
 class FrameFetcher:
-    """Opens readers of a cluster's partitions, which share its streams and at most `budget_bytes` of memory,
-    plus one response per stream."""
+    """Opens readers for a cluster's partitions. The readers share one pool of fetch streams and a buffer
+    limit of `budget_bytes`. Each stream may exceed that limit by one response.
+    """
 
     def __init__(self, client: Client, *, budget_bytes: int = BUDGET_BYTES) -> None:
         self.held_bytes = 0
@@ -122,7 +123,9 @@ class FrameReader(Subscription[FetchRequest, FetchResponse]):
         self._has_frames = self._has_answered = self._is_closed = False
 
     def take(self) -> list[Chunk]:
-        """Return the chunks that have arrived. Once there are none, raises the error that ended the fetch."""
+        """Return the chunks that have arrived, which may be none. If the fetch has failed and no chunks
+        remain, raise its error.
+        """
         if not self._chunks:
             self.check()
         chunks = list(self._chunks)
@@ -156,7 +159,10 @@ class FrameReader(Subscription[FetchRequest, FetchResponse]):
         if fetched.error.code:
             raise from_proto(fetched.error)
         if fetched.data.batches and self.credit_bytes <= 0:
-            raise InvalidRequestError(f"the broker sent frames of {self.topic_partition} without credit")
+            raise InvalidRequestError(
+                f"the broker sent batches of {self.topic_partition} without credit (more data than this "
+                "client had asked for)"
+            )
         chunks = chunks_of(fetched.data.batches, self._offset, is_first=not self._has_frames)
         if chunks:
             size_bytes = sum(len(each.frames) for each in chunks)

@@ -30,7 +30,7 @@ class Chunk(NamedTuple):
     epoch: int = 0
     """The leader epoch in which the source wrote the frames."""
     is_compacted: bool = False
-    """Whether the source's compaction has processed one of the frames."""
+    """Whether any of the chunk's batches has been compacted in the cluster that it was fetched from."""
     lacks_tombstones: bool = False
     """Whether the source's compaction has dropped tombstones or transaction markers from a frame."""
 
@@ -39,7 +39,8 @@ class Chunk(NamedTuple):
         header = unpack_header(self.frames)
         if header.attributes & TRANSACTIONAL:
             raise CorruptDataError(
-                f"the mirror ends at offset {offset}, inside a transactional batch of the source"
+                f"the mirror ends at offset {offset}, inside a transactional batch of the source; such a "
+                "batch cannot be split, so copying cannot continue from there"
             )
         rest = rest_of_frame(self.frames[: header.frame_bytes], header, offset)
         return self._replace(base_offset=offset, frames=rest + self.frames[header.frame_bytes :])

@@ -23,8 +23,8 @@ GROUPS_AT_A_TIME = 64
 
 
 class CopiedGroups(NamedTuple):
-    """The groups whose offsets could not be copied. `active` lists those that have members in the destination
-    cluster, and `failed` has the error of each other one.
+    """The result of copying group offsets, which lists only the groups that were not copied. `active` has
+    those with members in the destination cluster, and `failed` has the error of each of the others.
     """
 
     active: list[str]
@@ -34,11 +34,11 @@ class CopiedGroups(NamedTuple):
 async def commit_groups(
     client: Client, points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo], *, timeout_s: float
 ) -> CopiedGroups:
-    """Commit the group offsets of these restore points for the topics in `mirrors`, skipping offsets that are
-    already committed.
+    """Commit the group offsets in `points` (snapshots of the source's offsets) to the destination, for the
+    topics in `mirrors`. Offsets that are already committed are skipped.
 
-    Work queues are created first. A commit fails if the topic's mirror state has changed since `mirrors` was
-    read, as after a failover.
+    A group that is a work queue in the source is created as one before its first commit. A commit fails if
+    the topic's mirror state has changed since `mirrors` was read, as after a failover.
     """
     groups = _merged(points, mirrors)
     current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)

@@ -38,8 +38,8 @@ from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls, StoredStatus
 from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
 
 ROUND_S = 1.0
-"""How often a restore point is taken, and how often topics, groups, ACLs and the status are brought up to
-date.
+"""How often a mirror link takes a restore point (a consistent snapshot of the source's offsets), and updates
+the destination's topics, groups and ACLs and its own status.
 """
 
 FIRST_CHECK_S = 0.05
@@ -50,14 +50,18 @@ doubles, up to half of ROUND_S.
 CALL_TIMEOUT_S = 2.0
 ACLS_AT_A_TIME = 1_000
 MAX_LISTED = 100
-"""The most errors and active groups that the status names."""
+"""The most entries in each of two lists in a mirror link's status: its errors, and the groups whose offsets
+are not copied because they have members in the destination.
+"""
 
 _logger = get_logger(__name__)
 
 
 class Leader:
-    """Does the work of a link's leading process. `writer` is the transactional producer of the link's state
-    topic. It has fenced the previous leader, and this one leads until it is fenced in turn.
+    """Does the work that only one of a mirror link's processes, its leader, may do.
+
+    `writer` is the transactional producer of the link's state topic, and starting it has fenced the previous
+    leader. This process leads until another one fences `writer` in the same way.
     """
 
     def __init__(
@@ -255,7 +259,11 @@ class Leader:
                 self._growing.discard(topic_id)
             for source in (each for each in topics if each.topic_id in ends.keys() - self._growing):
                 if ends[source.topic_id] > first.setdefault(source.topic_id, ends[source.topic_id]):
-                    _logger.warning("topic %s was promoted, but its source is still written to", source.name)
+                    _logger.warning(
+                        "topic %s was promoted, but its source is still written to; those records are not "
+                        "copied, so move the producers to the destination cluster",
+                        source.name,
+                    )
                     self._growing.add(source.topic_id)
 
     # --- groups and ACLs ---
@@ -301,7 +309,9 @@ class Leader:
 
 
 def _may_grow(plan: TopicPlan) -> bool:
-    """Return whether the topic has been promoted while its source still accepts writes."""
+    """Return whether the source topic can still receive records although its mirror has been made writable
+    and no longer copies them.
+    """
     source, mirror = plan.source, plan.mirror
     if plan.state is not State.PROMOTED or source is None or mirror is None:
         return False

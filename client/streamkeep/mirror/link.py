@@ -54,7 +54,9 @@ async def run_link(config: LinkConfig) -> None:
 
 @asynccontextmanager
 async def open_source(config: LinkConfig, client: Client | None = None) -> AsyncIterator[Source]:
-    """Open the source of a link. A Streamkeep source uses `client` if it is given, and leaves it open."""
+    """Open the cluster that `config` mirrors from. If it is a Streamkeep cluster, `client` may be an existing
+    client of it, which is then used and left open.
+    """
     async with AsyncExitStack() as stack:
         source: Source
         if config.source.is_kafka:
@@ -84,7 +86,7 @@ class Link:
 
     def __init__(self, config: LinkConfig, source: Source, destination: Client) -> None:
         self.copied_bytes: Counter[str] = Counter()
-        """The bytes of frames that this process has stored, by topic."""
+        """The bytes of record batches that this process has copied to the destination, by topic."""
         self._config = config
         self._source = source
         self._clock = destination.clock
@@ -169,7 +171,9 @@ class Link:
             copier.woken.set()
 
     async def _supervise(self) -> None:
-        """Raise the first error that ends the link, and wait for the tasks that have been cancelled."""
+        """Wait until one of this mirror link's tasks fails, and raise its error. Meanwhile, drop cancelled
+        tasks from the list once they have finished.
+        """
         while self._failure is None:
             await self._woken.wait()
             self._ending = [each for each in self._ending if not each.done()]

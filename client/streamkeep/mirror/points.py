@@ -29,8 +29,8 @@ class PendingPoint(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """A mirror partition's high watermark, and the checkpoint (the link's record of what it has copied) that
-    was read after it.
+    """How far a mirror partition has been copied: its high watermark and its checkpoint (the saved state of
+    the copying). The checkpoint is read second, so that it covers every record below the high watermark.
     """
 
     end_offset: int
@@ -38,9 +38,10 @@ class Progress(NamedTuple):
 
 
 class PendingPoints:
-    """The restore points that the mirror has not reached yet, oldest first.
+    """The restore points (consistent snapshots of the source's offsets) that the mirrors have not reached
+    yet, oldest first.
 
-    A link that is far behind keeps only some of them, spread from the oldest to the newest.
+    If copying is far behind, only some are kept, spread from the oldest to the newest.
     """
 
     def __init__(self) -> None:
@@ -72,20 +73,22 @@ class PendingPoints:
 
 
 def partitions_of(point: RestorePoint) -> Iterable[tuple[TopicPartition, PartitionPoint]]:
-    """Yield every partition of a restore point."""
+    """Yield each partition in `point`, a snapshot of the source's offsets, together with its offsets."""
     for topic in point.topics:
         for number, partition in enumerate(topic.partitions):
             yield TopicPartition(topic.topic, number), partition
 
 
 def covers(point: RestorePoint, topics: Iterable[SourceTopic]) -> bool:
-    """Return whether the point includes every partition of these topics."""
+    """Return whether `point`, a snapshot of the source's offsets, includes every partition of `topics`."""
     partitions = {(each.topic, each.topic_id): len(each.partitions) for each in point.topics}
     return all(partitions.get((each.name, each.topic_id), 0) >= each.partitions for each in topics)
 
 
 def is_complete(point: PartitionPoint, progress: Progress | None) -> bool:
-    """Return whether a mirror partition has every record that its source had at a restore point."""
+    """Return whether a mirror partition has every record that its source had at `point`, a snapshot of the
+    source partition's offsets.
+    """
     if progress is None or progress.end_offset < point.end_offset:
         return False
     checkpoint = progress.checkpoint
@@ -125,8 +128,8 @@ def stored_points(
 def point_of_partition(
     stored: StoredPoint | None, mirror: TopicInfo, partition: int
 ) -> PartitionPoint | None:
-    """Return the partition's offsets in a stored restore point. Returns None if the point lacks the
-    partition, or if a later truncation has removed some of the point's records.
+    """Return one partition's entry in `stored`, a snapshot of the source's offsets. Returns None if the
+    snapshot lacks the partition, or if the mirror has since been truncated and lost records that it covers.
     """
     if stored is None or partition >= len(partitions := stored.point.topics[0].partitions):
         return None

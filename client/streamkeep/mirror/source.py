@@ -27,7 +27,7 @@ class SourceTopic(NamedTuple):
     mirror_of: str = ""
     """The id of the cluster from which this topic is copied, if it is a mirror itself."""
     generation: int = 0
-    """The number of promotions in the topic's history."""
+    """How many times a failover or a switchover has moved the topic's writers to another cluster."""
 
 
 class SourceCluster(NamedTuple):

@@ -41,14 +41,19 @@ _logger = get_logger(__name__)
 
 
 def state_name(link: str) -> str:
-    """Return the name of a link's state topic, which is also that of its group and its transactional id."""
+    """Return the name of the topic that stores the state of a mirror link (the job that copies topics between
+    clusters). The link also uses this name as its group id and its transactional id.
+    """
     return STATE_PREFIX + link
 
 
 @dataclass(slots=True)
 class LinkState:
-    """The contents of a link's state topic. `points` has each topic's latest restore point, and `seeds` the
-    source leader epochs with which each topic last became a mirror.
+    """The contents of a mirror link's state topic.
+
+    `points` has each topic's latest restore point (a consistent snapshot of the source's offsets). `seeds` is
+    for topics that were turned from writable into mirrors, and has the source's leader epochs from which
+    copying starts.
     """
 
     points: dict[str, StoredPoint] = field(default_factory=dict)
@@ -117,8 +122,9 @@ async def read_state(client: Client, link: str, *, wait: bool = True) -> LinkSta
 
 
 def state_writer(client: Client, link: str) -> Producer[bytes, bytes]:
-    """Return a transactional producer for a link's state topic. Starting it fences the link's leader, and
-    aborts that leader's open transaction."""
+    """Return a transactional producer for the state topic of the mirror link named `link`. Starting it fences
+    the process that has been writing that topic, and aborts that process's open transaction.
+    """
     return Producer(
         client,
         transactional_id=state_name(link),
@@ -129,7 +135,9 @@ def state_writer(client: Client, link: str) -> Producer[bytes, bytes]:
 
 
 async def write_state(producer: Producer[bytes, bytes], link: str, records: Mapping[str, Message]) -> None:
-    """Store the messages under their keys in one transaction of a `state_writer`."""
+    """Write `records` to a mirror link's state topic in one transaction. `producer` must come from the
+    function `state_writer`.
+    """
     keys = [key.encode() for key in records]
     values = [each.SerializeToString() for each in records.values()]
     async with producer.transaction() as transaction:
@@ -157,7 +165,7 @@ async def read_checkpoints(
     """Return the checkpoint (the link's record of what it has copied) of every partition of these mirrors, or
     only of the one numbered `partition`.
 
-    A partition that has none gets an empty checkpoint. `checkpoints.epoch_at` looks up source epochs.
+    A partition that has none gets an empty checkpoint.
     """
     topics = list(mirrors)
     numbers = {

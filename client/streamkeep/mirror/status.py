@@ -31,7 +31,9 @@ class MirrorTopicStatus:
     detail: str = ""
     partitions: int = 0
     lag_s: float | None = None
-    """The age of the topic's stored restore point. None if it has none, or is not a mirror."""
+    """How many seconds ago the source was in the state that a failover would restore. None if no such state
+    is stored yet, or if the topic is not a mirror.
+    """
     lag_records: int | None = None
     """The number of offsets by which the mirror was behind when the link last reported; None if unknown."""
     holes: int = 0
@@ -58,14 +60,17 @@ class MirrorStatus:
     """How long ago the link last stored its status. None if it never has."""
     topics: tuple[MirrorTopicStatus, ...]
     errors: tuple[str, ...]
-    """What keeps the link from taking restore points, or from following topics, groups or ACLs."""
+    """The errors that keep the mirror link from reading the source's offsets, or from copying topics, groups
+    or ACLs.
+    """
     active_groups: tuple[str, ...]
     """Groups whose offsets are not copied because they have members in the destination cluster."""
 
     @property
     def lag_s(self) -> float | None:
-        """The greatest lag of the link's mirrors, which bounds what a failover loses of them. None if no
-        mirror has a restore point."""
+        """The greatest lag among the link's topics, or None if none has a lag yet. A failover would lose at
+        most this many seconds of their writes.
+        """
         return max((each.lag_s for each in self.topics if each.lag_s is not None), default=None)
 
     @property
@@ -87,8 +92,8 @@ def topic_status(
     *,
     is_growing: bool,
 ) -> StoredTopicStatus:
-    """Return the status to store for a topic, given the source's latest restore point and how far each
-    partition has been copied.
+    """Return the mirroring status to store for a topic. `source_point` has the source's latest offsets, and
+    `progress` says how far each partition has been copied.
     """
     status = StoredTopicStatus(topic=name, state=plan.state, detail=plan.detail)
     status.unmapped_settings.extend(plan.source.unmapped_settings if plan.source is not None else ())
@@ -155,7 +160,9 @@ def _topic(
 
 
 def _current(stored: StoredTopicStatus, topic: TopicInfo | None) -> StoredTopicStatus:
-    """Return the stored status, unless the topic has changed its mirror state since the link reported."""
+    """Return `stored`, a topic's last reported mirroring status, if it still agrees with the metadata in
+    `topic`. Otherwise return a new status that has only the state that the metadata implies.
+    """
     if topic is None:
         return stored
     possible: tuple[State, ...] = (State.COPYING, State.STOPPED, State.SOURCE_GONE, State.UNSELECTED)

@@ -42,8 +42,8 @@ ROUND_RECORDS = 50_000
 MIN_WINDOW_BYTES = 4 * MIB
 
 MAX_ROUND_OFFSETS = 2**36
-"""The most offsets that one poll of the Kafka consumer may advance, over all partitions. The limit is needed
-because gaps are filled with empty batches, which take memory.
+"""The most offsets that one poll of the Kafka consumer may advance, over all partitions. Offsets that have no
+record in Kafka, as after compaction, are copied as empty batches, and this limits the memory that those take.
 """
 
 _logger = get_logger(__name__)
@@ -130,7 +130,7 @@ class KafkaReaders:
         return reader
 
     def remove(self, reader: KafkaReader) -> None:
-        """Stop reading for a reader that was closed."""
+        """Stop fetching the partition of `reader`, which has been closed."""
         if self._readers.get(reader.partition.topic_partition) is reader:
             del self._readers[reader.partition.topic_partition]
             self.woken.set()
@@ -204,7 +204,8 @@ class _Consumer:
         for each in fetched.values():
             if each.end_offset - each.offset > offsets_left:
                 each.failure = InvalidBatchError(
-                    f"offsets {each.offset} to {each.end_offset} are too far apart"
+                    f"offsets {each.offset} to {each.end_offset} are too far apart to copy: the gap "
+                    "exceeds the limit for one poll of Kafka"
                 )
             else:
                 offsets_left -= each.end_offset - each.offset

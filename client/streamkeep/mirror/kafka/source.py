@@ -104,7 +104,10 @@ class KafkaSource:
         topic_partition = partition.topic_partition
         await self._check_ids(partition)
         if offset < (start := await self.log_start(partition)):
-            raise OffsetOutOfRangeError(f"{topic_partition} begins at offset {start} in Kafka")
+            raise OffsetOutOfRangeError(
+                f"the requested offset is no longer available: {topic_partition} begins at offset {start} "
+                "in Kafka"
+            )
         if offset > (end := (await self._admin.high_watermarks([topic_partition]))[topic_partition]):
             raise CorruptDataError(
                 f"{topic_partition} ends at offset {end} in Kafka, but its mirror ends at {offset}: Kafka "
@@ -122,8 +125,9 @@ class KafkaSource:
         return epoch, _NO_END
 
     async def compacted_end(self, partition: SourcePartition) -> tuple[int, int]:  # noqa: ARG002
-        """Return the fixed epoch and offset 0, because Kafka does not tell clients how far it has compacted a
-        partition.
+        """Return (leader epoch, offset up to which the partition is compacted). Both are placeholders: a
+        Kafka source always reports the same epoch, and offset 0 because Kafka does not reveal compaction
+        progress.
         """
         return EPOCH, 0
 

@@ -21,7 +21,9 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 
 GROUP_DELAY_S: Final = 5.0
-"""How long a link may take to commit the group offsets of a stored restore point."""
+"""How long to wait for the source's group offsets to be committed in the destination, after the mirror link
+has recorded them.
+"""
 
 _ATTEMPTS: Final = 3
 
@@ -100,7 +102,9 @@ async def _has_same_values(
     original = await _last_values(source.client, partition, start)
 
     def settled(values: Mapping[bytes | None, tuple[int, bytes]]) -> dict[bytes | None, tuple[int, bytes]]:
-        """Return `values` without the deleted keys and those that have changed since the restore point."""
+        """Return the entries of `values` that can be compared between the clusters. This omits deleted keys,
+        and keys that the source has written at or after `point.stable_offset`.
+        """
         return {
             key: last
             for key, last in values.items()
@@ -129,7 +133,11 @@ async def _last_values(
 async def group_problems(
     destination: Client, mirrors: Sequence[TopicInfo], stored: StoredPoints
 ) -> list[str]:
-    """Describe the groups whose offsets in the destination do not follow the stored restore points."""
+    """Return a message for each group whose offsets are not being copied to the destination.
+
+    That is so if the group has members there, or if its offsets there do not soon reach the source's offsets
+    as recorded in `stored`.
+    """
     first = _stored_offsets(mirrors, stored)
     groups = sorted({group for group, _ in first})
     active = await groups_with_members(destination, groups)

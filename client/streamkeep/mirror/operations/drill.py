@@ -48,19 +48,22 @@ the link process of an interrupted drill to time out.
 
 @dataclass(slots=True)
 class DrillReport:
-    """What a drill has found. A duration is None if the drill did not get to that step."""
+    """The results of a disaster recovery drill, which rehearses a failover, a failback and a switchover. Each
+    duration is None if the drill did not reach the operation that it measures.
+    """
 
     findings: list[str] = field(default_factory=list)
     """Everything that would go wrong in a real failover. The drill has passed if the list is empty."""
     compared_partitions: int = 0
     lag_ms: int | None = None
-    """How long the link took to store a restore point with the source's latest records. A failover loses
-    about that much (the recovery point objective)."""
+    """The measured replication lag: how long it took until the source's latest records would have survived a
+    failover. A failover loses about this many milliseconds of writes (the recovery point objective).
+    """
     failover_ms: int | None = None
     failback_ms: int | None = None
     switchover_pause_ms: int | None = None
     warnings: list[str] = field(default_factory=list)
-    """The checks that were left out."""
+    """A message for each check that the drill had to skip, with the reason."""
 
 
 async def drill(
@@ -122,7 +125,9 @@ async def _compare(
     pairs: Sequence[tuple[TopicInfo, TopicInfo]],
     report: DrillReport,
 ) -> None:
-    """Compare records and group offsets up to a new restore point."""
+    """Wait for the mirrors to catch up with the source, then compare the two clusters' records and group
+    offsets. Adds any differences to `report`.
+    """
     originals, mirrors = [each for each, _ in pairs], [each for _, each in pairs]
     async with StoredPoints(destination, link) as stored:
         await stored.read()
@@ -151,9 +156,10 @@ async def _compare(
 
 
 class _Rehearsal:
-    """Takes a scratch topic through a failover, a failback and a switchover.
+    """Takes a temporary topic with two partitions through a failover, a failback and a switchover.
 
-    Transaction number N writes N to both partitions, and commits N + 1 as the scratch group's offset.
+    The test data is a series of numbered transactions. Transaction N writes the value N to both partitions,
+    and commits offset N + 1 for a temporary group.
     """
 
     def __init__(
@@ -226,7 +232,9 @@ class _Rehearsal:
     async def _running_link(
         self, config: LinkConfig, source: Client, destination: Client
     ) -> AsyncIterator[None]:
-        """Run the scratch link, and enter the block once it has stored everything that the source has."""
+        """Run a temporary mirror link from `source` to `destination` for the duration of the `async with`
+        block. The block starts once the link has caught up.
+        """
         await ensure_state_topic(destination, config.name)
         async with aclosing(ClusterSource(source, config)) as reading:
             running = start_task(Link(config, reading, destination).run())
@@ -243,7 +251,10 @@ class _Rehearsal:
         deadline_s = source.clock.monotonic() + _START_S
         while not (mirrors := list((await topics_of_link(destination, link)).values())):
             if source.clock.monotonic() > deadline_s:
-                raise MirrorOperationError(f"the scratch link did not create a mirror within {_START_S:g} s")
+                raise MirrorOperationError(
+                    f"the drill's temporary mirror link did not create a mirror within {_START_S:g} s; "
+                    "check both clusters and run the drill again"
+                )
             await source.clock.sleep(4 * POLL_S)
         async with StoredPoints(destination, link) as stored:
             await stored.wait_for_source(source, mirrors, mirrors, _START_S)
@@ -274,7 +285,9 @@ class _Rehearsal:
             raise MirrorOperationError(f"{when}, {topic} has the transactions {found} instead of {numbers}")
 
     async def _clean_up(self) -> None:
-        """Delete what this drill, or an interrupted one, has created in the two clusters."""
+        """Delete the temporary topics and groups from the source and destination clusters, including any that
+        an interrupted rehearsal has left behind.
+        """
         state = state_name(self._config.name)
         names = (self._name, diverged_topic(self._name), state)
         for client in (self._source, self._destination):

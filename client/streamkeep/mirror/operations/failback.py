@@ -1,8 +1,8 @@
-"""Turns the old source of promoted topics into their mirror, after saving the records that only it has.
+"""Failback: after a failover, turns the old source's topics into mirrors of the topics that replaced them.
 
-The source's topics are frozen (closed to producers), and their open transactions are ended. The records that
-the promoted topics lack are saved, and the leader epochs from which the reversed link starts are stored. The
-topics then become mirrors, truncated to the records that both clusters share.
+The source's topics are frozen (closed to producers), and their open transactions are ended. Records that the
+replacements lack are saved, and the leader epochs needed to start copying in the opposite direction are
+stored. The old source's topics then become mirrors, truncated to the records that both clusters share.
 """
 
 from __future__ import annotations
@@ -51,8 +51,9 @@ async def failback(
     """After a failover, make the recovered source's topics (default: all) mirrors of the destination's.
 
     The committed records that the destination does not have are saved in the source's `<topic>.diverged`, and
-    then removed from their topics. Afterwards the link can run in reverse. Raises MirrorOperationError, and
-    changes nothing, if the destination's topics were not promoted from this source.
+    then removed from their topics. Mirroring can then run from `destination` to `source`. Raises
+    MirrorOperationError, and changes nothing, unless the destination's topics are former mirrors of `source`
+    that were made writable.
     """
 
     async def attempt() -> Report:
@@ -70,8 +71,11 @@ async def failback(
 
 
 class _Plan(NamedTuple):
-    """What turning one partition of the old source into a mirror involves. `cut` is its truncation, if any.
-    `epoch` is the leader epoch that its last kept record has in the new source.
+    """The plan for one partition in a failback, which makes the original cluster mirror the one that took
+    over.
+
+    `cut` is the truncation that the partition needs, if any. `epoch` is the leader epoch that its last
+    remaining record has in the cluster that took over.
     """
 
     change: PartitionChange
@@ -110,8 +114,9 @@ class Demotion:
         self._progress = progress
 
     async def run(self, *, dry_run: bool = False) -> None:
-        """Close the topics to producers, truncate the records that their promoted copies lack, and make them
-        mirrors. A dry run only fills in the report.
+        """Turn the old source's topics into mirrors of the destination's. They are closed to producers, and
+        any records that the destination lacks are saved and then truncated. A dry run only reports what would
+        change.
         """
         self._report.topics = [each.name for each in self._old]
         if dry_run:

@@ -1,8 +1,10 @@
-"""Makes mirror topics writable at their restore point, using only the destination cluster.
+"""Makes mirror topics writable at their last restore point (a consistent snapshot of the source's offsets),
+using only the destination cluster.
 
-A topic first enters the state `promoting`, which fences the link. The records to be truncated are saved, and
-the groups' offsets are committed. The partitions are then truncated ("cut"), their open transactions are
-aborted, some offsets are skipped, and the topic becomes writable.
+A topic first enters the state `promoting`, which stops the mirror link from appending. The records to be
+truncated are saved, and the groups' offsets are committed. The partitions are then truncated ("cut"), their
+open transactions are aborted, and the topic becomes writable. New records start after a gap, so that they do
+not reuse the offsets of lost ones.
 
 Nothing is destroyed before the cuts. They are recorded for all topics in one metadata entry, together with
 each partition's *branch*: the offset at which it leaves the source's log. A repeated run starts over if it
@@ -69,9 +71,10 @@ async def failover(
 ) -> Report:
     """Make a link's mirror topics (default: all) writable after the loss of its source cluster.
 
-    Each partition is truncated just enough to keep only the transactions that the latest stored restore point
-    includes. The committed records that this removes are saved in `<topic>.diverged`. `keep_all` removes
-    nothing, and so may leave transactions incomplete. New records begin `skip` offsets after the kept ones.
+    Each partition is truncated just enough to keep only the transactions in the latest restore point (a
+    consistent snapshot of the source's offsets). The committed records that this removes are saved in
+    `<topic>.diverged`. `keep_all` removes nothing, and so may leave transactions incomplete. New records
+    begin `skip` offsets after the kept ones, so that they do not reuse the offsets of lost records.
 
     Raises MirrorOperationError if the link is unknown, or if it has no restore point and `keep_all` is false.
     """
@@ -96,7 +99,7 @@ async def failover(
 
 
 class _Plan(NamedTuple):
-    """What making one mirror partition writable involves. `branch` is the offset, with the source's leader
+    """The plan for making one mirror partition writable. `branch` is the offset, with the source's leader
     epoch, at which the partition's log stops following the source's.
     """
 
@@ -117,7 +120,9 @@ class Promotion:
         self._progress = progress
 
     async def plan(self, mirrors: Sequence[TopicInfo]) -> None:
-        """Fill in the report without changing anything."""
+        """Do a dry run: add what a failover of `mirrors` would change to this object's report, and change
+        nothing.
+        """
         if uncut := self._uncut(mirrors):
             state = await self._checked_state(uncut)
             ends = await offsets_of(self._client, plans.partitions_in(uncut), "latest")
@@ -141,8 +146,9 @@ class Promotion:
         await self.finish(cut, changes)
 
     async def stop_copying(self, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
-        """Put the mirrors into the state `promoting`, which fences the link, and return their
-        descriptions."""
+        """Put the mirrors into the state `promoting`, in which brokers refuse further copied records. Returns
+        the topics' updated descriptions.
+        """
         copying = [each for each in mirrors if each.mirror.state == TOPIC_MIRROR]
         changed = await apply(self._client, copying, [change_to(TOPIC_PROMOTING, each) for each in copying])
         return changed + [each for each in mirrors if each not in copying]
@@ -278,7 +284,11 @@ class Promotion:
         report.groups, report.active_groups = sorted(set(groups).difference(active, failed)), active
 
     async def _close_logs(self, cut: Sequence[TopicInfo], skip: int) -> dict[TopicPartition, int]:
-        """Abort each partition's open transactions, skip offsets, and return its final log end."""
+        """Abort the open transactions in each partition of `cut`, the topics that were just truncated, and
+        return the final log end offsets.
+
+        Each log is advanced by `skip` unused offsets, so that new records do not reuse those of lost ones.
+        """
         partitions = plans.partitions_in(cut)
         branches = {
             (topic.name, each.partition): each.offset for topic in cut for each in topic.mirror.branches
@@ -301,7 +311,9 @@ class Promotion:
 
 
 async def _read_state(client: Client, link: str, *, is_final: bool) -> LinkState:
-    """Read a link's state. With `is_final`, first end the transaction that the link may have left open."""
+    """Read a mirror link's state topic. If `is_final` is true, first fence the link's producer and end its
+    open transaction, so that the result includes the link's last write.
+    """
     try:
         if is_final:
             async with state_writer(client, link):
@@ -313,9 +325,11 @@ async def _read_state(client: Client, link: str, *, is_final: bool) -> LinkState
 
 async def _first_lost(logs: LogReader, partition: TopicPartition, point_offset: int, end_offset: int) -> int:
     """Return the offset at which a failover truncates a partition: that of the first commit marker or
-    compacted batch after the restore point, or else the log end.
+    compacted batch from `point_offset` on, or else the log end.
 
-    Keeping such a marker or batch could expose a transaction that other partitions have not received.
+    The partitions are consistent with each other only up to their `point_offset`. A later marker could commit
+    a transaction that other partitions have not received. A compacted batch could hold records of such a
+    transaction, and they can no longer be aborted.
     """
     async with aclosing(logs.frames(partition, point_offset, end_offset)) as frames:
         async for header, _ in frames:

@@ -68,13 +68,14 @@ class Report:
     active_groups: list[str] = field(default_factory=list)
     """The groups whose offsets are left alone, because they have members in the destination cluster."""
     pause_ms: int | None = None
-    """For a switchover, the time from closing the source to producers until the destination accepted writes.
-    """
+    """For a switchover, how long neither cluster accepted writes."""
     warnings: list[str] = field(default_factory=list)
 
     @property
     def saved_records(self) -> int:
-        """The number of committed records that are copied to `.diverged` topics."""
+        """The number of committed records that the operation saves in `<topic>.diverged` before truncating
+        their topics.
+        """
         return sum(each.saved_records for each in self.partitions)
 
 
@@ -110,8 +111,8 @@ def select_topics(link: str, of_link: Mapping[str, TopicInfo], wanted: Collectio
 
 
 def is_cut(mirror: TopicInfo) -> bool:
-    """Return whether an unfinished failover has already recorded where the topic is truncated. Such a topic
-    cannot become a mirror again until it has been made writable.
+    """Return whether an unfinished failover has already recorded where `mirror` is truncated. If so, the
+    failover must be finished, and copying cannot simply resume.
     """
     return mirror.mirror.state == TOPIC_PROMOTING and bool(mirror.mirror.branches)
 
@@ -132,16 +133,16 @@ def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
     if (origin_id, source.topic_id) != (mirror.mirror.origin_id, mirror.mirror.peer_topic_id):
         raise MirrorOperationError(
             f"topic {source.name} of the source cluster is not the topic that the destination has copied",
-            advice="If the topic was deleted and created again, name the other topics with --topic. "
-            "Otherwise check the link file's source.",
+            advice="If the topic was deleted and created again, leave it out by listing only the other "
+            "topics with --topic. Otherwise check the link file's source.",
         )
 
 
 def plan_failback(
     sources: Mapping[str, TopicInfo], promoted: Collection[TopicInfo], *, is_whole_link: bool
 ) -> tuple[list[tuple[TopicInfo, TopicInfo]], Report]:
-    """Return the (source topic, promoted copy) pairs in which a failback must make the source a mirror, and
-    the failback's report.
+    """Plan a failback. Returns a list of pairs and a report for the user. Each pair is a source topic that
+    must become a mirror, and the topic in `promoted` that it will copy.
 
     `sources` has the source cluster's topics by name. Raises MirrorOperationError if one of them cannot
     become a mirror.
@@ -161,17 +162,22 @@ def plan_failback(
 
 
 def uncopied_topics(sources: Mapping[str, TopicInfo], mirrors: Iterable[TopicInfo]) -> list[str]:
-    """Return the source's topics that have none of these mirrors, and have never belonged to a link."""
+    """Return the names of the topics in `sources` that were never mirrored: they have no copy in `mirrors`,
+    and their metadata names no mirror link.
+    """
     names = {each.name for each in mirrors}
     return [name for name, each in sources.items() if name not in names and not each.mirror.link]
 
 
 def plan_failover(selected: Collection[TopicInfo]) -> tuple[list[TopicInfo], Report]:
-    """Return those of a link's topics that are not writable yet, and the report of their promotion."""
+    """Plan a failover. Returns the topics in `selected` that still have to be made writable, and the initial
+    report for the user.
+    """
     if frozen := [each.name for each in selected if each.mirror.state == TOPIC_FROZEN]:
         raise MirrorOperationError(
-            f"a switchover or a failback has frozen {listed(frozen)} in this cluster",
-            advice="Run that command again, or use `streamctl mirror switchover --cancel`.",
+            f"a switchover or a failback has frozen {listed(frozen)} (closed them to writes) in this cluster",
+            advice="Run the switchover or failback again to finish it, or use `streamctl mirror switchover "
+            "--cancel`.",
         )
     mirrors = [each for each in selected if each.mirror.state in MIRROR_STATES]
     writable = [each.name for each in selected if each.mirror.state == TOPIC_WRITABLE]
@@ -216,11 +222,10 @@ def uncopied_warnings(state: LinkState, mirrors: Iterable[TopicInfo], *, is_whol
 
 
 def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:
-    """Return whether a stored restore point includes every record of `frozen`, a source topic that no longer
-    accepts writes.
+    """Return whether `stored`, a snapshot of a source topic's offsets, has the topic's final end offsets.
 
-    That is the case if the point's end offsets were read after the topic was frozen, and no transaction was
-    open.
+    `frozen` describes the topic after it was closed to writes. The snapshot must have been taken after that,
+    with no transaction open.
     """
     points = () if stored is None else stored.point.topics[0].partitions
     return len(points) == len(frozen.partitions) and all(
@@ -276,7 +281,9 @@ def plan_switchover(sources: Mapping[str, TopicInfo], mirrors: Collection[TopicI
 
 
 def check_promoted(source: TopicInfo, promoted: TopicInfo) -> None:
-    """Raise MirrorOperationError unless a switchover has frozen `source` and then promoted its mirror."""
+    """Raise MirrorOperationError unless `promoted`, the former mirror of `source`, was made writable by a
+    switchover rather than a failover. `source` must still be closed to writes.
+    """
     ends = {each.partition: each.offset for each in promoted.mirror.promotions}
     is_exact = all(ends.get(each.partition) == each.offset for each in promoted.mirror.branches)
     if source.mirror.state != TOPIC_FROZEN or not is_exact:
@@ -290,7 +297,8 @@ def check_promoted(source: TopicInfo, promoted: TopicInfo) -> None:
 def plan_cancellation(
     link: str, sources: Mapping[str, TopicInfo], wanted: Collection[str]
 ) -> tuple[list[TopicInfo], Report]:
-    """Return the source's topics that cancelling a switchover makes writable, and the cancellation's report.
+    """Plan the cancellation of a switchover. Returns the source topics that must be reopened for writes, and
+    a report for the user.
 
     `wanted` names some of the `sources`, or is empty for all of them.
     """
@@ -316,8 +324,8 @@ def check_not_promoted(mirrors: Iterable[TopicInfo]) -> None:
 def _too_late(topics: Iterable[str]) -> MirrorOperationError:
     return MirrorOperationError(
         f"it is too late to cancel, because the destination has promoted {listed(topics)}",
-        advice="If a command was interrupted, run it again. A switchover in the other direction then moves "
-        "the writers back.",
+        advice="If a switchover or failover was interrupted, run it again to finish it. To move the "
+        "writers back afterwards, run a switchover in the other direction.",
     )
 
 
@@ -330,8 +338,10 @@ def check_not_cut(mirrors: Iterable[TopicInfo]) -> None:
 
 
 def check_complete(frozen: Iterable[TopicInfo], promoting: Iterable[TopicInfo], state: LinkState) -> None:
-    """Raise MirrorOperationError unless each mirror is still being promoted, and its restore point includes
-    every record of its source topic, which no longer accepts writes.
+    """Check that a switchover can finish without losing records, or raise MirrorOperationError.
+
+    `frozen` has the source topics, which are closed to writes, and `promoting` has their mirrors. Each mirror
+    must still be in the state `promoting`, and `state` must show that it has all of its source's records.
     """
     sources = {each.name: each for each in frozen}
     for mirror in promoting:
@@ -363,7 +373,9 @@ def positions_of(point: RestorePoint, config: LinkConfig) -> dict[str, Positions
 
 
 def check_unchanged(before: Mapping[str, Positions], after: Mapping[str, Positions]) -> None:
-    """Raise MirrorOperationError if Kafka's clients have written to a topic or committed offsets in it."""
+    """Raise MirrorOperationError if any topic's end offsets or group offsets differ between `before` and
+    `after`, two readings of a Kafka source. A difference means that clients are still using the topic.
+    """
     if changed := [topic for topic, positions in before.items() if after.get(topic) != positions]:
         raise MirrorOperationError(
             f"clients are still using {listed(changed)} in Kafka",

@@ -205,7 +205,7 @@ class StoredPoints:
         await self._loader.close()
 
     async def read(self) -> None:
-        """Bring `state` up to date."""
+        """Read any new records of the mirror link's state topic into `self.state`."""
         if not self._loader.partition_count:
             await self._loader.assign({TopicPartition(state_name(self._link), 0): None})
         await self._loader.catch_up(wait=False)
@@ -213,8 +213,8 @@ class StoredPoints:
     async def wait(
         self, mirrors: Sequence[TopicInfo], is_behind: Callable[[TopicInfo], bool], timeout_s: float
     ) -> None:
-        """Read new restore points until `is_behind` is false for every mirror. Raises MirrorOperationError
-        after `timeout_s`.
+        """Keep reading the mirror link's state topic until `is_behind`, which should consult `self.state`, is
+        false for every mirror. Raises MirrorOperationError after `timeout_s`.
         """
         deadline_s = self._clock.monotonic() + timeout_s
         await self.read()
@@ -231,8 +231,9 @@ class StoredPoints:
     async def wait_for_source(
         self, source: Client, topics: Iterable[TopicInfo], mirrors: Sequence[TopicInfo], timeout_s: float
     ) -> None:
-        """Wait until the link has stored a new restore point that includes every record now in the source's
-        `topics`.
+        """Wait until `mirrors`, the copies of the source's `topics`, have every record that is now in those
+        topics. Each mirror must show this with a new restore point (a consistent snapshot of the source's
+        offsets).
         """
         await self.read()
         ends = await offsets_of(source, partitions_in(topics), "latest")

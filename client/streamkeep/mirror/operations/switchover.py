@@ -1,11 +1,13 @@
 """Moves the writers of topics to a link's destination without losing a record, or cancels such a move.
 
     source:       writable --> frozen ---------------------------------------------> mirror
-    destination:  mirror ------------ reaches the frozen ends --> promoting --> writable
+    destination:  mirror ------------ catches up with source ---> promoting --> writable
+
+A frozen topic is closed to writes, and a promoting topic is about to become writable.
 
 The two sides must never be writable together, even if a switchover races with its cancellation. Before either
-command makes one cluster's topics writable, it therefore raises the mirror version of the other cluster's
-topics, which makes the racing command fail.
+command makes one cluster's topics writable, it therefore increments the version of the mirror state of the
+other cluster's topics. The racing command expects the old version, and so it fails.
 """
 
 from __future__ import annotations
@@ -59,10 +61,10 @@ async def switchover(
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
-    """Make a link's mirrors (default: all) writable, and turn the source's topics into mirrors of them.
+    """Make the destination's copies of `topics` (default: all) writable, and the source's topics mirrors.
 
-    The link must be running, and the groups that read the topics must have no members in the source. Raises
-    MirrorOperationError if that is not so, and then leaves the source writable.
+    The mirror link must be running, and the groups that read the topics must have no members in the source.
+    Raises MirrorOperationError if that is not so, and then leaves the source writable.
     """
     report = Report()
 
@@ -171,8 +173,8 @@ class _Move:
 
 
 async def _resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
-    """Return the topics that an interrupted switchover left in the state `promoting` to the state `mirror`,
-    so that the link copies them again. Returns the descriptions of all `mirrors`.
+    """Resume copying into the topics that an interrupted switchover left in the state `promoting`, by setting
+    their state back to `mirror`. Returns the current descriptions of all `mirrors`.
     """
     promoting = [each for each in mirrors if each.mirror.state == TOPIC_PROMOTING]
     resumed = await apply(destination, promoting, [change_to(TOPIC_MIRROR, each) for each in promoting])
@@ -195,10 +197,11 @@ async def cancel_switchover(
     topics: Collection[str] = (),
     dry_run: bool = False,
 ) -> Report:
-    """Make the topics (default: all) that an unfinished switchover has frozen writable again.
+    """Cancel an unfinished switchover (a planned move of writers to the destination cluster), by reopening
+    the source's topics (default: all) for writes.
 
-    Raises MirrorOperationError if the destination has already promoted one of them. A `destination` of None
-    skips that check; use it only if the destination cluster is lost.
+    Raises MirrorOperationError if the destination has already made its copy of one of them writable. A
+    `destination` of None skips that check; use it only if the destination cluster is lost.
     """
     selected = await describe_topics(source, lambda each: config.selects_topic(each.name))
     frozen, report = plans.plan_cancellation(config.name, selected, topics)
