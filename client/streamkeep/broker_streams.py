@@ -1,8 +1,8 @@
 """Runs a long-lived stream to a broker, with one task for each direction, and detects a silent broker.
 
 A suspended process keeps its connections open, so silence is a better sign of failure than a broken stream.
-Brokers send a heartbeat on every idle stream at least every 500 ms, unless the last one announced a longer
-pause.
+Brokers send a heartbeat on every idle stream at least every 500 ms, unless the previous heartbeat announced a
+longer pause.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ STILL_SILENT_S = 0.5
 """The metadata refresh interval while a broker stays silent, since a new leader is expected soon."""
 
 UNCONFIRMED_REFRESH_S = 1.0
-"""The metadata refresh interval while a broker reports that its leadership is unconfirmed."""
+"""How often to refresh the metadata while a broker reports that it cannot confirm that it still leads a
+partition.
+"""
 
 _BROKEN = (Status.INTERNAL, Status.UNKNOWN)
 """gRPC and proxies report some broken connections with these statuses, so the stream is reopened."""
@@ -132,8 +134,8 @@ class LeadershipChecks:
         self._silent_until_s = 0.0
 
     def is_due(self) -> bool:
-        """Return whether the metadata should be refreshed now. Returns True at most once every
-        UNCONFIRMED_REFRESH_S.
+        """Return whether it is time to refresh the metadata, to check whether a partition has a new leader.
+        This rate-limits the refreshes: it returns True at most once every UNCONFIRMED_REFRESH_S seconds.
         """
         now_s = self._clock.monotonic()
         if now_s < self._silent_until_s:

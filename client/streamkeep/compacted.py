@@ -110,7 +110,9 @@ class Loader:
     async def _wait_for_partitions(
         self, topic: str, on_caught_up: Callable[[], None]
     ) -> list[TopicPartition]:
-        """Wait until the topic has more partitions than are being read, and return all of them."""
+        """Wait until partitions are added to the topic, and return its full list of partitions. Meanwhile,
+        call `on_caught_up` at each check that finds the assigned partitions read to their ends.
+        """
         assigned = self._consumer.assignment()
         while True:
             await self._client.clock.sleep(PARTITION_CHECK_S)

@@ -114,8 +114,9 @@ class Coordinators:
 
     @property
     def last_failure(self) -> StreamkeepError | None:
-        """The reason why the latest request is still unanswered, or None if it succeeded or has not failed
-        yet."""
+        """A summary of the failed attempts of the latest request to the coordinators. None if that request
+        has succeeded, or if none of its attempts has failed so far.
+        """
         return self._summarize(self._failures) if self._failures else None
 
     async def ask(
@@ -248,8 +249,9 @@ class Coordinators:
         version = Version(response.cluster_epoch or self._newest.cluster_epoch, response.metadata_index)
         if version.cluster_epoch < self._newest.cluster_epoch:
             raise ClusterMismatchError(
-                f"the coordinator at {address} is at epoch {version.cluster_epoch} of the cluster, which was "
-                f"recovered by force and is at epoch {self._newest.cluster_epoch}"
+                f"the coordinator at {address} is out of date: it is at cluster epoch "
+                f"{version.cluster_epoch}, but the cluster was recovered by force and is at epoch "
+                f"{self._newest.cluster_epoch}; stop using that coordinator"
             )
         self.cluster_id = response.cluster_id
         members = [coordinator.address for coordinator in response.coordinators]

@@ -55,8 +55,8 @@ about 0.35 s, and the client should notice promptly.
 """
 
 _HASTE_S = 1.0
-"""Once metadata refreshes have followed one another for this long, they switch to a slower backoff, because
-the problem that causes them is unlikely to end soon.
+"""How long repeated metadata refreshes use the fast backoff. After that they use a slower one, because the
+problem that causes them is unlikely to end soon.
 """
 
 _PATIENT_PACE = RetryPolicy(first_wait_ms=250, max_wait_ms=250)

@@ -129,7 +129,9 @@ def links_of(batch: ConsumedBatch[Any, Any] | Sequence[Record[Any, Any]]) -> lis
 
 
 def _span_of(record: ProducerRecord[Any, Any]) -> Span:
-    """Return the record's span, or a no-op span if `on_send` failed."""
+    """Return the span that the tracing interceptor's `on_send` attached to the record, or a no-op span if it
+    attached none.
+    """
     return record.span if isinstance(record, _Traced) else INVALID_SPAN
 
 

@@ -34,7 +34,9 @@ from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.coordinator_pb2 import FindGroupHostsRequest, FindTransactionHostsRequest, GroupHost
 
 ITEMS_PER_REQUEST = 1_000
-"""Brokers accept 10,000 partitions in a request, but must handle all of them within the call's timeout."""
+"""The most partitions or groups that the client puts in one request. Brokers accept 10,000, but a smaller
+request is more likely to finish within its timeout.
+"""
 
 _MIN_CALL_S = 0.05
 """The shortest timeout of a call to a broker, even if the caller's deadline has passed. It is enough for an
@@ -235,10 +237,10 @@ async def ask_hosts(
 async def find_hosts(
     client: Client, groups: Sequence[str], *, timeout_s: float, existing_only: bool = False
 ) -> dict[str, str | StreamkeepError]:
-    """Return the address of each group's host broker, or an error for that group.
+    """Return the address of the broker that coordinates each group, or an error for that group.
 
-    If the cluster has never had a group, this call initializes group storage, unless `existing_only` is set;
-    then every group gets UnknownGroupError. Raises if no coordinator can answer.
+    If the cluster has never had a group, this call initializes group storage. With `existing_only`, it
+    returns UnknownGroupError for every group of such a cluster instead. Raises if no coordinator can answer.
     """
     found: dict[str, str | StreamkeepError] = {}
     for part in _split(list(groups)):

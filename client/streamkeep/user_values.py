@@ -7,7 +7,9 @@ import warnings
 from operator import index
 
 _SECONDS_OF_OUR_TIME = range(10**9, 10**10)
-"""Unix times in seconds from the year 2001 to 2286."""
+"""Unix times in seconds from the year 2001 to 2286. A millisecond timestamp in this range was probably given
+in seconds by mistake, so it causes a warning.
+"""
 
 _INT64 = range(-(2**63), 2**63)
 

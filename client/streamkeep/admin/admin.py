@@ -959,8 +959,8 @@ class Admin:
     ) -> Report:
         """Make the source's topics writable again after an interrupted switchover to this cluster.
 
-        Raises MirrorOperationError if this cluster has already promoted them. `force` skips that check, and
-        does not contact this cluster; use it only if this cluster is lost.
+        Raises MirrorOperationError if this cluster has already made its copies of them writable. `force`
+        skips that check and contacts only the source, so use it only if this cluster is permanently down.
         """
         from streamkeep.mirror.operations.switchover import cancel_switchover
 
@@ -1155,8 +1155,9 @@ class Admin:
     async def _hosted_by_any(self, addresses: Sequence[str]) -> TransactionListing:
         """List the transactions that the brokers at `addresses` coordinate.
 
-        Raises TransactionHostUnavailableError if these brokers lead some partitions of the internal
-        transactions topic but not all, because the list would be incomplete.
+        Raises TransactionHostUnavailableError if the list would be incomplete, because these brokers lead
+        only part of the internal transactions topic. If they lead none of it, as before the topic exists, the
+        list is empty.
         """
         answers = await asyncio.gather(
             *(
@@ -1169,7 +1170,8 @@ class Admin:
         hosted = sorted(number for answer in answers for number in answer.partitions)
         if hosted and hosted != list(range(TRANSACTIONS_PARTITIONS)):
             raise TransactionHostUnavailableError(
-                f"not every partition of {TRANSACTIONS_TOPIC} has one leader"
+                f"not every partition of {TRANSACTIONS_TOPIC} has one leader: some have none or several, "
+                "as during an election; try again"
             )
         led = zip(addresses, answers, strict=True)
         listing = await self._hosted_by_all(
@@ -1257,7 +1259,8 @@ class Admin:
     async def empty_broker(
         self, broker_id: int, *, validate_only: bool = False
     ) -> Answers[TopicPartition, ReassignmentOutcome]:
-        """Move all replicas off a broker, spreading them over brokers and racks. Call `drain_broker` first.
+        """Move all replicas off a broker, spreading them over brokers and racks. Call `drain_broker` first,
+        which stops new replicas from being placed on the broker but moves none.
 
         One call moves up to 1000 partitions; repeat it until the result is empty. Raises UnknownBrokerError.
         """

@@ -47,7 +47,8 @@ async def alter_mirrors(
 
 
 async def create_mirror(client: Client, topic: NewTopic) -> TopicOutcome:
-    """Create a topic that is a mirror from the start, as `topic.mirror` describes. Its mirror version is 1.
+    """Create a topic that is a mirror (a read-only copy of another cluster's topic) from the start, as
+    `topic.mirror` describes.
 
     Raises TopicExistsError if the name is taken, and UnsupportedFeatureError if the cluster's feature level
     is too low for mirroring.

@@ -53,12 +53,12 @@ class Outcomes(dict[K, V | StreamkeepError], Generic[K, V]):
 
 
 class Answers(list[M], Generic[K, M]):
-    """The cluster's response message for each item of a change, with an `error` if that item failed. For a
-    plan such as `empty_broker`, the cluster selects the items itself.
+    """The list of the cluster's responses to an admin request, one for each item, such as a topic.
 
-    answers = await admin.create_topics([NewTopic(name="flights"), NewTopic(name="delays")])
-    answers[0].partitions         the message of the first
-    answers.outcomes              `Outcomes` by item: the message, or a StreamkeepError
+    Each response is a protobuf message, whose `error` is set if that item failed. The attribute `outcomes`
+    has the same results by item, with a StreamkeepError in place of each failed response. For example, after
+    `answers = await admin.create_topics([NewTopic(name="flights")])`, `answers[0].partitions` describes the
+    new topic.
     """
 
     def __init__(self, answers: Iterable[tuple[K, M]]) -> None:

@@ -97,8 +97,9 @@ class VerifiedPartition:
         return tuple(broker for broker in self.seen_wrong if broker not in wrong_now)
 
     def seen_after(self, earlier: VerifiedPartition) -> VerifiedPartition:
-        """Return a copy of this result whose `seen_wrong` lists the brokers that had a damaged or differing
-        replica in `earlier`, the previous check of the same partition.
+        """Return a copy of this result that remembers the faults found by `earlier`, the previous check of
+        the same partition. The copy's `seen_wrong` lists the brokers whose replicas were damaged or differed
+        in any earlier check.
         """
         seen = {*earlier.seen_wrong, *earlier.differing, *earlier.damaged}
         return replace(self, seen_wrong=tuple(sorted(seen)))

@@ -59,11 +59,10 @@ async def _poll_once(poll: Poll) -> list[str]:
 
 
 def topic_since(topic: TopicView | StreamkeepError, metadata_index: int) -> TopicView | None:
-    """Return the result of a topic lookup if it is at least as new as the metadata log index
-    `metadata_index`.
+    """Return `topic`, the result of a lookup, or None if it is out of date and the lookup should be repeated.
 
-    Returns None if the caller should look again: the metadata is older, or `metadata_index` is set and the
-    topic is not known yet. Raises any other lookup error.
+    `metadata_index` is the metadata log index that the result must have reached, or 0 to accept any result. A
+    lookup error is raised, except that an unknown topic counts as out of date if the index is not 0.
     """
     if isinstance(topic, TopicView):
         return topic if topic.metadata_index >= metadata_index else None

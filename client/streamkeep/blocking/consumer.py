@@ -124,8 +124,8 @@ class Consumer(Handle, Generic[K, V]):
         self.member = self._handoff.member
         """The SDK's internal interface to this consumer. It may change in any release."""
         self._was_interrupted = False
-        """Whether Ctrl-C has interrupted a wait for records. The event loop may still complete that wait, so
-        `_settle` must return its batch to the consumer's buffer.
+        """Whether Ctrl-C has interrupted a wait for records. The wait may still finish on the event loop, and
+        any batch that it yields must then be put back in the consumer's buffer.
         """
         self._guard = ReadGuard()
         self._loops = LoopWatcher(has_group=bool(group))

@@ -39,8 +39,10 @@ class OwnedResource:
         self._closing: asyncio.Task[None] | None = None
 
     def take(self) -> None:
-        """Mark the asyncio object as in use, unless it is closed. Raises RuntimeError if the event loop no
-        longer exists, as after a fork.
+        """Register the wrapped asyncio client with the background event loop, so that it is closed at exit.
+        Does nothing if it is already registered or closed.
+
+        Raises RuntimeError if the event loop no longer exists, as after a fork.
         """
         if not (self._is_taken or self._is_over):
             PORTAL.register(self)
@@ -87,8 +89,8 @@ class Handle(ABC):
     """The base class of the blocking clients. It forwards calls to an asyncio SDK object on the background
     event loop.
 
-    `thing` is that object. `on_fork` is called in the child process after a fork, and must not wait for a
-    lock.
+    The constructor takes that object (`thing`) and an optional callback (`on_fork`). The callback runs in the
+    child process after a fork, and must not wait for a lock.
     """
 
     _resource: OwnedResource | None = None

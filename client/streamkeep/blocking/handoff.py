@@ -1,8 +1,8 @@
 """Passes batches from the event loop to the thread that reads from a blocking consumer.
 
-Ctrl-C can interrupt the waiting thread at any moment, and a call's return value would then be lost. Batches
-are therefore never returned from a call. They stay in `arrived` until the thread takes them or they are put
-back.
+Ctrl-C can interrupt the waiting thread at any moment, so a batch that was passed as a return value could be
+lost. Instead, the event loop stores each batch in `Handoff.arrived`. It stays there until the thread takes it
+or it is put back in the consumer's buffer.
 """
 
 from __future__ import annotations
@@ -92,9 +92,9 @@ class Handoff(Cursor):
         return True
 
     async def settle(self) -> None:
-        """Return the batches that the reading thread has not taken to the consumer's buffer.
+        """Put any batches that are still waiting for the reading thread back in the consumer's buffer.
 
-        A record that could not be decoded is returned too, unless the thread has already raised its error.
+        A record that could not be decoded is also put back, unless the thread has already raised its error.
         """
         self._put_back_arrived()
         if self.failure is not None and self.undecodable is not None:

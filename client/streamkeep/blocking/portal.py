@@ -55,7 +55,7 @@ class LoopResource(Protocol):
         """Issue a ResourceWarning that the resource was not closed."""
 
     async def leave(self) -> None:
-        """Close the resource on the loop."""
+        """Close the resource at shutdown. Runs on the background event loop."""
 
 
 class Portal:
@@ -179,7 +179,7 @@ class Portal:
 
 
 async def _leave(resources: list[LoopResource]) -> None:
-    """Close all resources, then cancel the remaining tasks."""
+    """Shut down the background event loop's work: close `resources`, then cancel all other tasks."""
     leaving = [start_task(resource.leave()) for resource in resources]
     if leaving:
         await asyncio.wait(leaving, timeout=_EXIT_S)

@@ -412,7 +412,10 @@ class Producer(Handle, Generic[K, V]):
             return count
         if not waits:
             self._check_started()
-            raise BufferFullError(f"the partitions of topic '{topic}' are not known yet")
+            raise BufferFullError(
+                f"the partitions of topic '{topic}' are not known yet, so the record cannot be buffered "
+                "without waiting; try again"
+            )
         return self.partitions_for(topic)
 
     def _check_started(self) -> None:

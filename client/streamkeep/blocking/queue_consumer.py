@@ -127,8 +127,9 @@ class QueueConsumer(Handle, Generic[K, V]):
         thread, SIGTERM and Ctrl-C call `stop`, unless the program has its own signal handlers. A second
         signal has its usual effect.
 
-        A thread cannot be cancelled. If its job is lost, exceeds `max_processing_ms` or outlasts
-        `close_timeout_ms`, then `job.is_lost` becomes true and the handler's result is ignored.
+        A running handler cannot be interrupted, so it should check `job.is_lost`. That becomes true if this
+        worker's lease on the job ends, if the handler exceeds `max_processing_ms`, or if it is still running
+        `close_timeout_ms` into a shutdown. The handler's result is then ignored.
         """
         if inspect.iscoroutinefunction(handler):
             raise TypeError("a coroutine function needs streamkeep.QueueConsumer, not the blocking one")

@@ -38,7 +38,9 @@ class StagedRecords:
     def __init__(self, topic: str, wanted: asyncio.Event) -> None:
         self.topic = topic
         self.passages: list[tuple[int, Passage]] = []
-        """The records, by index, whose interceptors must be notified of the result."""
+        """For each record that went through interceptors: its index, and the object that notifies those
+        interceptors of the send's result.
+        """
         self.deliveries: Sequence[Delivery] | None = None
         self.error: StreamkeepError | None = None
         self.strays: list[StreamkeepError] = []
@@ -107,7 +109,9 @@ class StagedRecords:
                 await self.wait(index)
 
     async def wait_until_taken(self) -> None:
-        """Wait on the loop until the producer has accepted or rejected the records."""
+        """Wait until the asyncio producer has taken these records from the queue, and has either accepted or
+        rejected them.
+        """
         if not self.taken.is_set():
             self._wanted.set()
             await self.taken.wait()

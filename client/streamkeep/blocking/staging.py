@@ -54,8 +54,8 @@ class Staging:
         self._queue: list[StagedRecords] = []
         self._plain: dict[str, StagedValues] = {}
         self._rows: dict[str, StagedRows] = {}
-        """The queue entry to which each topic's next record is appended. A topic's entry is in `_plain` if
-        its records have only values, and otherwise in `_rows`.
+        """By topic, the queued group of records that the topic's next record can join. Groups whose records
+        have nothing but a value are tracked in `_plain` instead.
         """
         self._staged_bytes = 0
         self._is_asleep = True
@@ -72,9 +72,9 @@ class Staging:
     def add_plain(self, topic: str, value: bytes) -> Delivery | None:
         """Queue a record that has only a value. Returns None if the caller must use the slower `add` instead.
 
-        The lock is taken without `with`, which would double the cost. The exception handler releases it even
-        if Ctrl-C arrived while it was not held. That is safe, because an RLock can be released only by its
-        owner.
+        For speed, this takes the lock without a `with` statement. After Ctrl-C it is unknown whether the lock
+        is held, so the exception handler always tries to release it. That is safe, because an RLock refuses a
+        release by any thread but its owner.
         """
         size = len(value) + ENTRY_OVERHEAD_BYTES
         delivery = None
@@ -176,8 +176,8 @@ class Staging:
         return other, len(other.rows) - 1
 
     def _enqueue(self, staged: H) -> H:
-        """Append an entry to the queue. To preserve order, later records of the same topic are not merged
-        into earlier entries.
+        """Append `staged`, a group of records for one topic, to the queue. The topic's earlier groups stop
+        accepting records, so that later records cannot overtake this group.
         """
         with self._lock:
             self.check_open()
@@ -259,7 +259,9 @@ class Staging:
             change.open()
 
     def forget(self) -> None:
-        """Reset the lock in the child after a fork, where the thread that held it no longer exists."""
+        """Discard the lock and the waiters that a forked child process has inherited, because the parent's
+        threads do not exist in the child.
+        """
         self._lock = threading.RLock()
         self._guard = threading.Condition(self._lock)
         self._waiting = []

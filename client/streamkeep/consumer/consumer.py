@@ -1,5 +1,7 @@
-"""The public asyncio consumer. It detects whether the application failed on the last records, and delegates
-everything else to `Member`.
+"""The public asyncio consumer, which delegates most of its work to `Member`.
+
+It also detects whether the application raised an exception while processing the records that it received
+last, so that their offsets are not committed.
 """
 
 from __future__ import annotations
@@ -408,8 +410,9 @@ class Consumer(Generic[K, V]):
         self, topic_partitions: Iterable[tuple[str, int]] | None = None
     ) -> dict[TopicPartition, CommittedOffset | None]:
         """Return the group's committed offsets for these partitions, by default the assigned ones. The value
-        is None where no program has committed an offset. Waits while an open transaction has pending offsets
-        for them."""
+        is None for a partition in which no consumer has committed an offset. If an open transaction is
+        committing offsets for these partitions, this waits until it ends.
+        """
         return await self.member.committed(topic_partitions)
 
     async def commit(self, offsets: Mapping[AnyTopicPartition, int | CommittedOffset] | None = None) -> None:
@@ -419,8 +422,8 @@ class Consumer(Generic[K, V]):
 
         A call without offsets leaves out the record or batches that you received last if you may have failed
         to process them. That is the case while an exception or a cancellation is being handled (in `except`
-        or `finally`), and after one has ended your `for` loop. If you then continue reading, or leave the
-        loop with `break`, those records are committed in the background.
+        or `finally`), and after one has ended your `for` loop. Those records count as processed again, and
+        are committed in the background, once you continue reading or leave the loop normally with `break`.
 
         Raises UnknownMemberError if this member's partitions have been reassigned, in which case their new
         owners read the uncommitted records again, and PartitionNotOwnedError for a partition that is not

@@ -81,8 +81,9 @@ concurrent read. A task inside a cancelled `wait_for` is itself cancelled only a
 """
 
 _POLL_BATCHES = 64
-"""The most batches that one poll returns. For a small batch, passing it to another thread costs more than
-processing it."""
+"""The most batches that one poll returns. A poll returns several because passing small batches to another
+thread one at a time would cost more than processing them.
+"""
 
 OVERLAPPING_READS = (
     "another task or thread is already reading from this consumer; give each a consumer of its own, or read "
@@ -114,7 +115,7 @@ class Member:
     """
 
     _turn_s = 0.01
-    """How long the application may take batches before the consumer yields to the event loop."""
+    """The longest time for which the consumer returns buffered batches without yielding to the event loop."""
 
     def __init__(
         self,
@@ -150,8 +151,8 @@ class Member:
         self._ended = asyncio.Event()
         self._waiting: asyncio.Task[Any] | None = None
         self._turn_began_s: float | None = None
-        """When the application began to take batches without yielding to the event loop, or None if the loop
-        has run since the last batch.
+        """When the consumer began returning batches without letting other asyncio tasks run, or None if the
+        event loop has run since the last batch.
         """
 
     # --- lifecycle ---
@@ -248,9 +249,9 @@ class Member:
         """Return how many seconds the application may keep taking buffered records before the consumer must
         check its group membership.
 
-        On the event loop the interval is short, because the check also lets heartbeats run. An application on
-        another thread cannot block heartbeats, so it is checked only as often as automatic commits need its
-        position.
+        For an asyncio application the interval is short, because each check yields to the event loop, which
+        sends the heartbeats. An application on another thread cannot delay heartbeats, so its interval is
+        that of automatic commits.
         """
         if not self._is_threaded:
             return 0.05
@@ -590,8 +591,8 @@ class Member:
             self.commits.is_failing = True
 
     def has_loop_failed(self, loop: Outcome) -> bool:
-        """Return whether an exception has ended the application's `for` loop, or the last read raised
-        RecordDecodeError.
+        """Return whether the application failed while iterating over the consumer. `loop` says how its `for`
+        loop ended. A RecordDecodeError from the last read also counts as a failure.
         """
         return loop is Outcome.FAILED or self.cursor.undecodable is not None
 
@@ -690,7 +691,8 @@ class Member:
         return self.group is None or await self.group.admit(on_notice or self.run_hook, deadline_s)
 
     async def _take(self) -> ConsumedBatch | None:
-        """Return a fetched batch, or None if there is none or its schemas had to be fetched first.
+        """Return a fetched batch, or None if none is ready. If the next batch needs schemas that are not
+        cached, this fetches them and returns None, leaving the batch buffered for the next call.
 
         This yields to the event loop periodically, even if batches are always ready. It also yields before
         raising a partition's error, so that a caller that catches the error and reads again cannot starve
@@ -861,8 +863,8 @@ class Member:
     def _prepare_next(self, batch: ConsumedBatch) -> AnyBatch | None:
         """Decode a batch and run the interceptors on it. Returns None if no records remain.
 
-        If this raises RecordDecodeError, the undecodable record counts as delivered. Its offset is not
-        treated as processed until the application reads again.
+        If this raises RecordDecodeError, the consumer's position moves past the undecodable record, so that
+        the next read skips it. That record is not committed automatically until the application reads again.
         """
         try:
             return self._prepare(batch)
@@ -922,8 +924,8 @@ class Member:
         self.put_back(record)
 
     def _interrupt_reading(self) -> None:
-        """Return all records that the application has not received to the fetch buffer, so that its next read
-        starts with a check of the group membership (`_admit`).
+        """Put all records that the application has not received back in the fetch buffer. Its next read then
+        has to take them from there, which begins with a check of the group membership.
         """
         if self.cursor.put_back_all():
             self._running().moves += 1  # A bounded read has not reached its end after all.
@@ -938,7 +940,7 @@ class Member:
         if self.options.group.commit_interval_ms is not None:
             raise ValueError(
                 "a consumer with commit_interval_ms would also commit the input of aborted transactions; "
-                "remove that option"
+                "remove that option to use the consumer in a transaction"
             )
         if commits.uncommitted.is_in_doubt:
             raise TransactionOutcomeUnknownError(
@@ -968,7 +970,8 @@ class Member:
             )
         if given is None and commits.is_failing and commits.has_unprocessed():
             commits.uncommitted.conflict = InvalidTransactionStateError(
-                "the program failed before it had processed its last records"
+                "the program failed before it had processed its last records, so the transaction cannot "
+                "commit their offsets; abort it and read them again"
             )
         offsets = commits.positions() if given is None else given
         if self.group is not None:
@@ -996,8 +999,9 @@ class Member:
     def rewind_on_next_read(self) -> None:
         """Make the next read seek back to the first uncommitted record of each partition.
 
-        Called when a transaction could not begin, so the records that the application holds may never be
-        processed. If another transaction begins before the next read, the consumer does not seek.
+        Called when a transaction could not begin, because the application may then drop the records that it
+        has already received. If it begins another transaction before it reads again, it is assumed to be
+        retrying those records, and the seek is cancelled.
         """
         if not self.is_closed and self.commits is not None:
             self._interrupt_reading()

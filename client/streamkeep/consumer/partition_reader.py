@@ -65,7 +65,7 @@ class PartitionReader:
         """Identifies this reader's batches, so that a batch from another reader is never put back here."""
         self.position = self.fetch_offset = max(offset, 0)
         self.begins_anywhere = offset == BEGINNING
-        """Whether the reader starts at the log start offset, whose value is not known yet."""
+        """Whether `position` is only a placeholder for the log start offset, which could be anywhere."""
         self.high_watermark = self.log_start_offset = UNKNOWN
         self.end_offset = UNKNOWN
         """The last known end offset for the reader's isolation level."""
@@ -141,7 +141,8 @@ class PartitionReader:
     def receive(self, fetched: FetchedPartition) -> None:
         """Buffer the fetched batches. Corrupt data sets `failure`, and the batches after it are dropped.
 
-        An offset gap between batches also counts as corruption, because a valid log has none.
+        An offset gap between batches also counts as corruption, because Streamkeep's batches cover every
+        offset, even after compaction has removed records.
         """
         self.high_watermark = fetched.high_watermark
         self.log_start_offset = fetched.log_start_offset

@@ -15,7 +15,9 @@ from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.broker_pb2 import ListedOffset
 
 LOG_START_PATIENCE_S = 2.0
-"""How long to wait for a partition's log start offset. An election normally takes less."""
+"""The timeout for asking partition leaders which offset "earliest" stands for. It is normally long enough for
+a leaderless partition to elect a leader.
+"""
 
 Start = Literal["earliest", "latest", "committed"] | int | AtTime
 """Where to start reading: the log start, the end, the group's committed offset, a given offset, or a time

@@ -65,7 +65,9 @@ class Membership:
     # --- the session ---
 
     def join(self, request: JoinGroup, now_s: float) -> JoinGroup:
-        """Add the member's id, epoch and partitions to the join request that opens each stream."""
+        """Prepare to join the group over a new connection: reset the heartbeat state, and return `request`
+        with this member's id, epoch and partitions filled in.
+        """
         request.member_id, request.member_epoch = self.member_id, self.epoch
         request.owned.extend(partitions_message(self.topic_ids, self.topic_ids))
         self._joined_s = now_s

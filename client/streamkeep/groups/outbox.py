@@ -107,5 +107,5 @@ class Outbox:
 
     @property
     def awaits(self) -> bool:
-        """Whether a commit is in flight."""
+        """Whether an offset commit has been sent to the broker and still awaits its response."""
         return len(self._commits) > len(self._unsent)

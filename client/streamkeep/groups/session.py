@@ -51,9 +51,10 @@ SILENT_S = 2.0
 unreachable, and is looked up again.
 """
 SLOW_OPENING_S = 6.0
-"""The timeout that replaces SILENT_S after a stream has failed to open in time. If a firewall drops packets
-to the broker's record port (its non-gRPC port), falling back to gRPC takes a second for each of the broker's
-addresses.
+"""How long to wait for the group's broker after an attempt to open a stream to it has timed out.
+
+This is longer than the usual timeout, in case a firewall drops packets to the broker's record port (its
+non-gRPC port). The client then needs a second for each of the broker's addresses to fall back to gRPC.
 """
 
 _NO_MEMBER = (UnknownMemberError, FencedMemberEpochError)
@@ -332,6 +333,8 @@ class MemberSession:
         if self._asked_s is None or self._client.clock.monotonic() - self._asked_s < self._patience_s:
             return
         self._patience_s = SLOW_OPENING_S if self._is_opening else SILENT_S
-        self._end = UnavailableError(f"the host of group '{self._request.group}' is not responding")
+        self._end = UnavailableError(
+            f"the broker that coordinates group '{self._request.group}' is not responding"
+        )
         if self._stream is not None:
             self._stream.cancel()

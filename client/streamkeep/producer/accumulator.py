@@ -21,7 +21,9 @@ from streamkeep_common.limits import KIB, MAX_RECORDS_PER_BATCH
 from streamkeep_common.partitioning import KeyHashes
 
 _RESERVE_BYTES = 16 * KIB
-"""A batch reserves buffer space in steps of this size, so that most appends only compare two numbers."""
+"""A batch reserves buffer space in steps of up to this size, so that most appends need no reservation of
+their own.
+"""
 
 _FIRST_RESERVE_BYTES = KIB
 """The size of a batch's first reservation of buffer space. It is small so that a few records for each of
@@ -29,8 +31,8 @@ thousands of partitions do not fill the buffer.
 """
 
 _CROWDED = MAX_RECORDS_PER_BATCH - _RESERVE_BYTES // ENTRY_OVERHEAD_BYTES
-"""A batch with this many records counts as full. The margin ensures that the space that it has already
-reserved cannot take it past MAX_RECORDS_PER_BATCH.
+"""A batch with this many records counts as full. Appends into space that is already reserved skip this check,
+so the margin below MAX_RECORDS_PER_BATCH is the most records that one reservation can hold.
 """
 
 

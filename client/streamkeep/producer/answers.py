@@ -25,9 +25,12 @@ class Action(Enum):
     SPLIT = auto()
     """Resend the batch in halves, if it has more than one record."""
     SPLIT_BY_TIME = auto()
-    """Resend the batch in halves if its timestamps differ, because the broker may accept some of them."""
+    """The broker rejected a timestamp. If the records' timestamps differ, split the batch in half and resend
+    the halves, so that records with valid timestamps can succeed.
+    """
     SPLIT_BY_KEY = auto()
-    """Resend the batch in halves if only some of its records have keys, because the broker may accept those.
+    """The broker requires keys. If only some of the records have one, split the batch in half and resend the
+    halves, so that eventually only the records without a key fail.
     """
     GIVE_UP = auto()
     """The batch will never be accepted."""

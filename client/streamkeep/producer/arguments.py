@@ -87,7 +87,9 @@ def check_lengths(
     """Raise ValueError unless each column has one item for each of the `count` values."""
     for name, column in (("keys", keys), ("headers", headers), ("timestamps", timestamps_ms)):
         if isinstance(column, Iterable) and len(column) != count:  # A single timestamp applies to all.
-            raise ValueError(f"{len(column)} {name} for {count} values")
+            raise ValueError(
+                f"got {len(column)} {name} for {count} values; the two lists must have the same length"
+            )
 
 
 def checked_timestamp(timestamp_ms: int) -> int:
@@ -155,5 +157,7 @@ def record_size(value: bytes | None, key: bytes | None, headers: Headers | None)
 
 
 def headers_size(headers: Headers) -> int:
-    """Return the size of a record's headers in bytes, allowing four bytes for each character of a name."""
+    """Return an upper bound on the size of a record's headers in bytes. Names are not encoded for this, so
+    each character counts as four bytes, the most that UTF-8 needs.
+    """
     return sum(2 * ENTRY_OVERHEAD_BYTES + 4 * len(name) + len(value or b"") for name, value in headers)

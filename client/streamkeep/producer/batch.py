@@ -26,9 +26,9 @@ _NOT_PLAIN = -1
 class Batch:
     """A batch of records for one partition, stored as columns.
 
-    While the batch is open, a record of at most `room - size` bytes may be appended. `due` means that the
-    batch has lingered long enough. `plain_ms` is the last record's timestamp; it is valid only while no
-    record has a key.
+    `size` is the number of bytes used, and an open batch may grow to `room` bytes. `due` means that the batch
+    has lingered long enough. `plain_ms` lets the fast path for keyless records check that the timestamp is
+    unchanged: it is the last record's timestamp, or an invalid value once any record has a key.
 
     `sequence` is None until the batch is first taken for sending. `was_sent` means that the batch has been
     part of a request. `unrefused` counts the send attempts that were not definitely rejected, so 0 means that
@@ -187,8 +187,9 @@ class Batch:
         return by_time or (action is Action.SPLIT_BY_KEY and self._lacks_some_keys())
 
     def _spans_times(self) -> bool:
-        """Return whether the batch's timestamps are more than a second apart, in which case a broker that
-        rejects some of them may accept the others.
+        """Return whether the batch's timestamps span more than a second. Only then is it worth splitting a
+        batch that the broker rejected for a timestamp, because closer timestamps would probably all be
+        rejected.
         """
         first_ms, last_ms = self.timestamps.range()
         return last_ms - first_ms > _ABOUT_MS

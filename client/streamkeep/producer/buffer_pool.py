@@ -8,15 +8,17 @@ from streamkeep_common.limits import KIB
 
 _ORDINARY_BYTES = 64 * KIB
 _LEAST_ORDINARY_RECORDS = 4
-"""In a small buffer, the ordinary record size is reduced so that this many records fit."""
+"""The buffer counts as having room if a typical record fits. In a small buffer, the size assumed for that
+record is capped at the capacity divided by this number.
+"""
 
 
 class BufferPool:
     """Accounts for the producer's buffer space, without allocating any memory.
 
-    Calls of `send` get space in arrival order, so that small records cannot starve a large one. The first
-    waiter holds the `line` lock and waits in `freed`, and the others wait for that lock. While the lock is
-    held, only its holder may call `take`.
+    Calls of `send` get space in arrival order, so that small records cannot starve a large one. They queue on
+    the asyncio lock `self.line`. Its holder waits for space with the method `freed`, and is the only one that
+    may claim space with the method `take`.
     """
 
     def __init__(self, capacity_bytes: int) -> None:
@@ -47,7 +49,9 @@ class BufferPool:
         self.wake()
 
     async def freed(self) -> None:
-        """Wait until some bytes are freed, possibly too few. The caller must hold `line`."""
+        """Wait until some bytes are freed, possibly too few. The caller must hold `self.line`, the lock on
+        which senders queue for space.
+        """
         assert self.line.locked(), "only one sender may wait for buffer space at a time"
         self._waiter = asyncio.get_running_loop().create_future()
         await self._waiter

@@ -128,8 +128,9 @@ def indexes_by_partition(numbers: Sequence[int | None]) -> list[tuple[int | None
     """Group record indexes by partition, given each record's partition in `numbers`. Returns (partition,
     indexes) pairs.
 
-    A partition of None means that the record may go to any partition. The groups are ordered so that such
-    records are not reordered relative to the others.
+    A partition of None means that the record may go to any partition. To keep such records in order with the
+    others, the input is first split wherever it changes between None and a number, and each part is grouped
+    separately. A partition can therefore appear in several pairs.
     """
     everything: Sequence[int] = range(len(numbers))
     runs: Iterable[Iterable[int]] = (everything,)

@@ -56,7 +56,9 @@ class Receipt:
         self._watchers: dict[int, Callable[[Delivery], None]] = {}
 
     def acknowledge(self, first: int, count: int, base_offset: int) -> None:
-        """Record that `count` records from `first` on are stored at `base_offset` (-1 if unknown)."""
+        """Mark `count` records as stored, starting with the one at index `first` among this receipt's
+        records. `base_offset` is that record's offset, or -1 if it is unknown.
+        """
         self._settle(_Outcome(first, first + count, base_offset, None))
 
     def fail(self, first: int, count: int, error: StreamkeepError) -> None:

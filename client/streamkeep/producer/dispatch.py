@@ -26,13 +26,14 @@ MAX_BATCHES = 10_000
 """A broker closes the stream if a request has more batches than this."""
 
 BUSY_S = 0.1
-"""A broker counts as busy once a response takes this much longer than its fastest response did. The linger
-time then grows to half of the delay beyond that, within the limits below.
+"""A broker counts as busy once a response takes this much longer than its fastest response did. The producer
+then lingers longer to send fuller batches: for half of the time by which the response exceeded this
+threshold, up to MAX_BUSY_LINGER_S.
 """
 MAX_BUSY_LINGER_S = 5.0
 SPARE_TIME_SHARE = 0.25
-"""Batches for a busy broker linger for at most this share of the time by which the delivery timeout exceeds
-the broker's response time.
+"""Keeps lingering for a busy broker from causing timeouts. The spare time is the delivery timeout minus the
+broker's response time, and the linger time grows to at most this fraction of it.
 """
 IDLE_S = 5.0
 """A broker no longer counts as busy once no request has been in flight to it for this long."""
@@ -66,7 +67,9 @@ class Dispatch:
         self._delivery_timeout_s = delivery_timeout_s
         self._shortest_round_trip_s = math.inf
         self._measured_sent_s = -math.inf
-        """When the newest batch that has been answered was sent."""
+        """The send time of the batch whose round trip was measured last. Only a batch that was sent later
+        gives a new measurement.
+        """
         self._measured_at_s = -math.inf
         self._request_bytes = request_bytes
         self._eager_requests = eager_requests

@@ -221,8 +221,8 @@ class Producer(Generic[K, V]):
         self._pool = BufferPool(options.buffer_bytes)
         self._buffers: dict[str, TopicBuffer] = {}
         self._keyed: dict[str, TopicBuffer] = {}
-        """The topic buffers in which the fast path looks up keyed records. It is `_buffers` itself, or empty
-        if the producer has serializers or interceptors.
+        """The buffers, by topic, to which `send` may append a keyed record directly. This is `_buffers`
+        itself, or empty if records must first pass through serializers or interceptors.
         """
         self._plain: dict[str, Batch] = {}
         """The fast path for records with only a value: the open batch of each topic."""
@@ -524,9 +524,10 @@ class Producer(Generic[K, V]):
 
         Pass the `consumer` whose records the transaction processes. The commit then includes the consumer's
         positions (unless you call `commit_offsets`), an abort rewinds the consumer, and the group aborts the
-        transaction if it removes the consumer. If the transaction cannot begin, the next read returns the
-        same records again. After an error other than a cancellation, you may instead begin again with the
-        records that you have.
+        transaction if it removes the consumer.
+
+        If this call fails, the consumer's next read returns the same records again. Alternatively, unless the
+        call was cancelled, keep the records that you have and repeat the call before you read.
 
         Or pass the `Jobs` that a `QueueConsumer` has returned. The commit then acknowledges them, and they
         are retried if the transaction aborts or cannot begin.
@@ -795,7 +796,10 @@ class Producer(Generic[K, V]):
         buffer = self._buffers.get(topic)
         if buffer is None:
             self._check_transaction(self._open_transaction)
-            raise BufferFullError(f"the partitions of topic '{topic}' are not known yet")
+            raise BufferFullError(
+                f"the partitions of topic '{topic}' are not known yet, so the record cannot be buffered "
+                "without waiting; try again"
+            )
         if self._pool.line.locked():
             raise BufferFullError("other sends are already waiting for buffer space")
         delivery = self._append(

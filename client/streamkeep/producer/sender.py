@@ -76,8 +76,8 @@ class Sender:
         """Whether a batch has filled up since a send last yielded to the event loop."""
         self._closed = False
         self._next_epochs: dict[tuple[bytes, int], int] = {}
-        """The producer epoch with which to resume each (topic id, partition) whose queue was removed. It is
-        kept because a topic that seemed deleted may reappear.
+        """The next producer epoch for each (topic id, partition) that the producer has stopped tracking, as
+        when its topic seemed deleted. If the partition reappears, sending resumes with this epoch.
         """
         self.identity = ProducerIdentity(options.transactional_id)
         self._stuck = DelayWarning()

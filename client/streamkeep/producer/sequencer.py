@@ -11,9 +11,9 @@ sequence, remembers the last five batches to detect duplicates, and accepts a hi
                  acknowledged as duplicates. Once the broker reports a missing sequence, or only unsent
                  batches remain, the epoch is incremented and they are renumbered from 0.
 
-Without that step, a batch that was stored but not yet acknowledged when its predecessor was abandoned would
-be stored again under the new epoch. Epochs are counted per partition, the only scope in which brokers compare
-them.
+If the `gap` state renumbered batches without resending them first, a batch that was stored but not yet
+acknowledged when its predecessor was abandoned would be stored again under the new epoch. Epochs are counted
+per partition, the only scope in which brokers compare them.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ class Verdict(Enum):
     NEW_EPOCH = auto()
     """The epoch was incremented, and the batches will be resent with sequences from 0."""
     RECORDS_MISSING = auto()
-    """The epoch was incremented although the producer had not given up on any batch. The gap in the sequence
-    numbers therefore means that the broker has lost acknowledged records.
+    """The broker reported a missing sequence number although the producer had not given up on any batch, so
+    the broker has lost acknowledged records. The producer continues with a new epoch.
     """
 
 

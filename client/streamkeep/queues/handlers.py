@@ -32,7 +32,7 @@ class _Slot:
         self.thread: HandlerThread | None = None
 
     async def in_thread(self, function: Callable[[], object]) -> object:
-        """Call a blocking function in the slot's thread, which starts on first use."""
+        """Call a blocking function in this object's own worker thread, which starts on first use."""
         self.thread = self.thread or HandlerThread()
         return await self.thread.run(function)
 
@@ -209,7 +209,10 @@ async def _complete(slot: _Slot, result: Any) -> None:
         elif _is_blocking_future(result):
             result = await slot.in_thread(result.result)
         elif inspect.isgenerator(result) or inspect.isasyncgen(result):
-            raise TypeError("the handler returned a generator, whose code has not run")
+            raise TypeError(
+                "the handler returned a generator, so its body never ran and the job was not processed; "
+                "use a function without `yield`"
+            )
 
 
 def _is_blocking_future(value: object) -> bool:

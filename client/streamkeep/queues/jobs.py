@@ -129,7 +129,8 @@ class Job(BaseJob[K, V]):
 
     The four methods that settle it return once the outcome is as durable as an acknowledged record. They
     raise LeaseLostError if the worker no longer holds the job or the outcome is unknown, and RuntimeError if
-    the job already has another outcome. A handler of `QueueConsumer.run` does not need them.
+    the job already has another outcome. A handler passed to `QueueConsumer.run` need not call these methods,
+    because `run` settles the job when the handler returns or raises.
     """
 
     __slots__ = ()
@@ -170,8 +171,8 @@ class BaseJobs(TransactionJobs, Generic[J]):
         self._owner = owner
         self._jobs = jobs
         self._is_spent = False
-        """Whether all these jobs were given an outcome at once, by a method such as `ack` or by a
-        transaction. A later transaction rejects them, because its commit would not acknowledge them.
+        """Whether all these jobs already have an outcome, from a method such as `ack` or from a transaction.
+        If so, passing them to a transaction raises ValueError, because a job can have only one outcome.
         """
         self._unconfirmed: set[J] = set()
         """The jobs for which a method such as `ack` or `retry` has reported an outcome, but has not seen the
@@ -229,12 +230,18 @@ class BaseJobs(TransactionJobs, Generic[J]):
 
     def _join_transaction(self) -> GroupMember:
         if self._is_spent:
-            raise ValueError("these jobs are already settled, or were part of an earlier transaction")
+            raise ValueError(
+                "these jobs are already settled (acknowledged, retried, rejected or released), or were "
+                "part of an earlier transaction"
+            )
         return self._owner.identity()
 
     def _stage(self) -> OffsetRanges:
         if self._is_spent:
-            raise ValueError("these jobs were settled during their transaction")
+            raise ValueError(
+                "these jobs were settled during their transaction; do not call ack, retry, reject or "
+                "release on them, because the commit acknowledges them"
+            )
         return self._owner.stage(self._jobs)
 
     def _transaction_ended(self, failure: BaseException | None) -> None:

@@ -49,10 +49,13 @@ MAX_PREFETCH_BYTES = 32 * MIB
 UNSTARTED_S = 1.0
 """A job that has waited this long without starting is released, so that another member can take it."""
 FIRST_LEASE_S = 1.0
-"""The shortest timeout of a `take` that must first ask the broker for jobs, so that they have time to arrive.
+"""The minimum time that `take` waits when it must first request jobs from the broker. With a shorter timeout,
+it could give up before the first jobs arrive.
 """
 YIELD_S = 0.005
-"""Handlers that never wait yield to the event loop this often, so that outcomes and heartbeats are sent."""
+"""How often to yield to the event loop between jobs, so that outcomes and heartbeats are sent even if the
+handlers never await anything.
+"""
 MAINTENANCE_S = 0.25
 LETTER_RETRY_S = 1.0
 LOGS_PER_S = 10
@@ -64,7 +67,8 @@ _logger = get_logger(__name__)
 class QueueMember:
     """Holds the jobs that are leased to one worker, and reports their outcomes over the group session.
 
-    It implements `Owner` for its jobs, and `Program` and `Extension` for its session.
+    Its jobs call it to report their outcomes (the `Owner` protocol). The group session calls it about
+    membership changes and queue messages (the `Program` and `Extension` protocols).
     """
 
     def __init__(
@@ -382,8 +386,9 @@ class QueueMember:
         (`failure` is None), and otherwise count as failed.
 
         If the commit's outcome is unknown, the jobs are retried but never moved to the dead-letter topic. A
-        retry is harmless, because the broker applies it only after the transaction's outcome. A dead letter
-        of a committed job could be redelivered later, which would repeat the job.
+        retry is harmless, because the broker applies it only after the transaction's outcome. Writing a dead
+        letter is not harmless: if the commit did succeed, someone who replays the dead-letter topic would run
+        the job a second time.
         """
         chance = self.client.rng.random()
         is_in_doubt = isinstance(failure, _UNKNOWN_OUTCOMES) or not isinstance(failure, Exception)
@@ -438,7 +443,9 @@ class QueueMember:
         try:
             raw = leased_records(message, self._definition)
         except CorruptDataError as error:  # On a new stream, the host releases what has not arrived.
-            raise UnavailableError(f"a lease was damaged in transit: {error.message}") from None
+            raise UnavailableError(
+                f"a lease was damaged in transit: {error.message}; the broker will deliver its jobs again"
+            ) from None
         partition, limit = message.ranges.partitions[0], self.options.max_losses
         lease = Lease(self, self._settlements, partition, message.failures, message.losses, raw, now_s)
         self._demand.record_bytes = max(len(message.frame) // len(raw), len(raw.values[0] or b""), 1)
@@ -493,7 +500,9 @@ class QueueMember:
             self._unstarted.extend(jobs)
 
     def _hold(self, jobs: list[AnyJob], cause: Cause, error: Exception) -> None:
-        """Take these jobs and send them straight to the dead-letter topic, without running a handler."""
+        """Start moving these jobs to the dead-letter topic, without running a handler. They count as held by
+        this worker until that is done.
+        """
         for job in jobs:
             self._held[job] = None
             self._bury(job, cause, error)
@@ -568,7 +577,9 @@ class _Demand:
             self.finished, self._measured_s = 0, now_s
 
     def shrink(self, started: int) -> None:
-        """Stop prefetching jobs, because some have waited too long to be started."""
+        """Lower the number of jobs requested from the broker by dropping the prefetch, because some jobs have
+        waited too long for a handler. `started` is the number of jobs in progress.
+        """
         self._prefetch = 0
         if not self._prefetches:
             self._base = started + self.awaited

@@ -29,8 +29,8 @@ class HandlerThread:
         threading.Thread(target=run, name="streamkeep-handler", daemon=True).start()
 
     async def run(self, function: _Work) -> object:
-        """Run the function in this thread and return its result. Cancelling this call does not stop the
-        function; the future `call` completes when the function has returned.
+        """Run `function` in this thread and return its result. Cancellation does not stop the function; to
+        wait until it has really finished, await the future `self.call`.
         """
         self.call = self._loop.create_future()
         self._calls.put((function, self.call))

@@ -66,7 +66,9 @@ class FetchesSchemas(Protocol):
 
 
 class SchemaRegistryError(StreamkeepError):
-    """A schema registry refused a request or sent an unusable schema. No record is skipped because of it."""
+    """A schema registry refused a request or sent an unusable schema. The record is not at fault, so a
+    consumer does not skip it as it may skip an undecodable one.
+    """
 
     advice = "Check the schema registry's URL and credentials."
 

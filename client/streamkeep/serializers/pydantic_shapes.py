@@ -18,7 +18,9 @@ from pydantic.fields import FieldInfo
 
 
 class Shape:
-    """Describes how the written and accepted JSON differ for a model and its nested models."""
+    """Describes how the JSON that a Pydantic model serializes to differs from the JSON that it can parse,
+    including in its nested models.
+    """
 
     def __init__(self, model: type[BaseModel]) -> None:
         self._model = model

@@ -1,7 +1,7 @@
 """The columns of a topic: their names and types, inferred from a sample of records. No I/O.
 
-The types and the inference rules are those of the Parquet sinks, except that a field with only numbers is
-never text, in which they would compare and sort wrongly.
+The types and the inference rules are those of the Parquet sinks, with one exception: a field that holds only
+numbers never becomes a text column, because numbers stored as text compare and sort wrongly.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from streamkeep_common.client_log import get_logger
 _logger = get_logger(__name__)
 
 MAX_INFERRED_FIELDS = 1_000
-"""The most JSON fields that become inferred columns. Without a limit, objects that are used as maps would add
-a column for each of their keys.
+"""The most JSON fields that become inferred columns. Without a limit, records whose field names are data,
+such as user ids, would produce a huge number of columns.
 """
 RECORD_COLUMNS = ("_partition", "_offset", "_timestamp", "_key", "_value", "_headers")
 TIMESTAMP = pa.timestamp("ms", "UTC")
@@ -132,7 +132,7 @@ class Sample:
             if name not in self._kinds and (similar := sampled.get(name.lower())):
                 _logger.warning(
                     "no sampled record has the declared field %r; field names are case-sensitive, so its "
-                    "type does not apply to %r",
+                    "type does not apply to the similarly named field %r",
                     name,
                     similar,
                 )
@@ -177,8 +177,9 @@ def fitting_type(value: Any) -> str:
 
 
 def _kind(value: Any) -> str:
-    """Classify a JSON value for type inference, like `kind_of`. Where that returns "text", return "decimal"
-    for a number, and "non-finite" for NaN or an infinity.
+    """Return the narrowest column type that holds a JSON value exactly. A number that is too large or too
+    precise for 64 bits is "decimal", and NaN or an infinity is "non-finite", where the Parquet sinks would
+    use "text".
     """
     if (kind := kind_of(value)) != "text":
         return kind
@@ -277,5 +278,5 @@ def _exact_decimal(convert: Callable[[Any], Any], value: Any) -> Any:
 
 def _exact_timestamp(value: Any) -> Any:
     if isinstance(value, str) and _BELOW_MICROSECONDS.search(value):
-        raise ValueError("more precise than a microsecond")
+        raise ValueError("the timestamp is more precise than a microsecond")
     return converter("timestamp")(value)

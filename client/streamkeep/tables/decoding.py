@@ -1,7 +1,8 @@
 """Converts batches of records to Arrow, parsing only the fields that are wanted. No I/O.
 
-Each value is parsed on its own, so that a bad record can be named and cannot shift its neighbours. A column
-whose values already have the right Python type is converted in one call; others are converted value by value.
+Each value is parsed on its own, so that an error can name the bad record, and malformed JSON cannot misalign
+the following rows. A column whose values already have the right Python type is converted in one call; others
+are converted value by value.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ OnError = Literal["raise", "null"]
 Batch = ConsumedBatch[Any, Any]
 
 TOMBSTONE = pa.field("\x1ftombstone", pa.bool_())
-"""A hidden column that says whether a record is a tombstone. It lets a query drop deleted keys without
-holding all values in memory.
+"""A hidden column that says whether a record is a tombstone. A query can use it to drop deleted keys, instead
+of loading the much larger value column to test for null.
 """
 
 _NATIVE_TYPES = {"text": {str, NoneType}, "integer": {int, NoneType}, "boolean": {bool, NoneType}}
@@ -47,8 +48,8 @@ _PARSE_ERRORS = (ValueError, msgspec.DecodeError, RecursionError, ArithmeticErro
 class ColumnError(ValueError):
     """A record does not fit the columns of its table.
 
-    `field` names the JSON field, `_key` or `_value`. It is empty if the value cannot be parsed at all.
-    `problem` is the message without the remedies.
+    `field` is the name of the column that does not fit: a JSON field's name, "_key" or "_value". It is empty
+    if the value cannot be parsed at all. `problem` is the error message without its advice on how to fix it.
     """
 
     topic: str
@@ -86,7 +87,7 @@ class Decoder:
         self, columns: Columns, schema: pa.Schema, on_error: OnError, serializer: Serializer[Any] | None
     ) -> None:
         self.records_nulled = 0
-        """The number of records so far in which something was replaced by null."""
+        """The number of records so far with a field that did not fit its column and was read as null."""
         self.first_error: ColumnError | None = None
         self._schema = schema
         self._on_error = on_error

@@ -65,8 +65,8 @@ class Predicate:
         return bisect_left(range(end), True, key=lambda at: self._may_hold(column <= pa.scalar(at, kind)))
 
     def _may_hold(self, guarantee: ds.Expression) -> bool:
-        """Return False only if Arrow proves that no row that satisfies the condition `guarantee` can match
-        the filter. No file is opened.
+        """Return whether a row that satisfies `guarantee` might match the filter. The result is False only if
+        Arrow can prove from the two expressions alone that none does.
         """
         file_format = ds.IpcFileFormat()
         fragment = file_format.make_fragment(pa.py_buffer(b""), partition_expression=guarantee)

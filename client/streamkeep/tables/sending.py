@@ -176,7 +176,7 @@ class _Encoder:
                     encode(value)
                 except (TypeError, msgspec.EncodeError):
                     return ValueError(f"row {number}: column {name!r} has a value that JSON cannot represent")
-        raise AssertionError("a row fails to encode only if one of its values does")
+        raise AssertionError("a row could not be encoded as JSON, although each of its values could")
 
     def _keys(self, batch: pa.RecordBatch) -> list[bytes | None] | None:
         if not self._key:
@@ -228,7 +228,9 @@ def _reader(table: ArrowStream) -> pa.RecordBatchReader:
                 "reset_index(drop=True)"
             )
         if getattr(column.type, "extension_name", "") == "pandas.period":
-            raise ValueError(f"column {column.name!r} has periods; convert them to times or to text")
+            raise ValueError(
+                f"column {column.name!r} has periods (pandas Period values); convert them to times or to text"
+            )
     return _with_range_index(reader)
 
 

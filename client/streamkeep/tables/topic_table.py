@@ -126,8 +126,8 @@ class TopicTable:
 
     @property
     def is_narrow(self) -> bool:
-        """Whether the columns were inferred only from the records that `expected_filter` selects, so that
-        other records may have fields that the table lacks.
+        """Whether the columns were inferred only from the part of the topic that queries were expected to
+        read. If so, other records may have fields that the table lacks.
         """
         return self._held is not None and self._held.ranges != self._ranges
 
@@ -136,8 +136,10 @@ class TopicTable:
         return reader.__arrow_c_stream__(requested_schema)
 
     def batches(self) -> Iterator[pa.RecordBatch]:
-        """Read the table a few thousand rows at a time. Except with `latest`, each partition's rows are in
-        offset order. Partitions are interleaved in no particular way."""
+        """Read the table a few thousand rows at a time. Each partition's rows are in offset order, unless the
+        table was opened with `latest` (one row for each key). Partitions are interleaved in no particular
+        way.
+        """
         return self._latest_batches() if self._is_latest else self._scan(self.schema, None)
 
     def to_arrow(self) -> pa.Table:
@@ -180,11 +182,12 @@ class TopicTable:
         return ranges if _fits_sample(ranges) else None
 
     def _sample(self, client: Client, sample: Sample, short: Ranges | None) -> Sample:
-        """Return a sample of records from which to infer the table's columns.
+        """Read some records for inferring the table's columns, and return `sample`, or a copy, with them
+        added.
 
-        `short` holds the few offsets that queries are expected to read, if known. Their records are used if
-        they determine the type of every field. Otherwise the first and last records of each partition are
-        used.
+        `short`, if given, has the small offset ranges that queries are expected to read. Those records are
+        used if they determine the type of every field. Otherwise the first and last records of each partition
+        are used.
         """
         if short is not None:
             held, fetched = self._reader.hold(client, short)
@@ -230,8 +233,9 @@ class TopicTable:
     ) -> Generator[pa.RecordBatch, None, None]:
         """Yield the records that may match `predicate`, as Arrow batches with the columns in `schema`.
 
-        `reads_on` also reads the records written since this `TopicTable` was created. That is needed to find
-        each key's latest value, because compaction may have removed the value that was latest at that time.
+        The scan normally stops at the end offsets from when this `TopicTable` was created. With `reads_on`,
+        it continues to the current end offsets. A search for each key's latest value needs that: compaction
+        may have removed a key's record in favor of a newer one, and the key would otherwise be missing.
         """
         decoder = Decoder(self._columns, schema, self._on_error, self._serializer)
         try:

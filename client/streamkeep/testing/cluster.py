@@ -143,7 +143,8 @@ class Cluster:
     @property
     def kafka_bootstrap(self) -> str:
         """The value of `bootstrap.servers` for Kafka's clients, in this process or any other. Raises
-        ClusterError without `kafka`."""
+        ClusterError if the cluster was created without the `kafka` option.
+        """
         return self._controls.kafka_bootstrap
 
     @property

@@ -226,8 +226,8 @@ class Controls:
                     await self._running_client().clock.sleep(_POLL_S)
         except TimeoutError:
             raise TimeoutError(
-                f"no partition of group '{group}' was reassigned and returned within {timeout_s:g} s: it "
-                "needs more partitions than members, and members that iterate"
+                f"could not rebalance group '{group}' within {timeout_s:g} s: the group needs more "
+                "partitions than members, and its members must keep reading"
             ) from None
         return taken
 

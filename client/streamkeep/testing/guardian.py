@@ -1,9 +1,11 @@
 """Stops a test cluster's processes if the test process exits without doing so.
 
 This is a separate program that is started with the cluster, and it defers its imports until it has to clean
-up. Its standard input closes when the test process exits for any reason. When the cluster stops normally, the
-test process writes a byte to that pipe instead of only closing it, because its forked children may keep the
-pipe open.
+up. It waits on its standard input, a pipe that closes when the test process exits for any reason, and then
+cleans up whatever is left.
+
+When the cluster stops normally, the test process ends the wait by writing a byte. Closing the pipe would not
+be enough, because a forked child of the test process may still hold it open.
 """
 
 from __future__ import annotations

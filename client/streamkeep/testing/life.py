@@ -91,7 +91,9 @@ class OwnWorkers:
 
 
 def make_loop() -> asyncio.AbstractEventLoop:
-    """Create an event loop that registers each task with the server that started it, if any."""
+    """Create the event loop for a test cluster. When an in-process broker or coordinator starts a task on it,
+    the task is recorded as belonging to that server.
+    """
     loop = asyncio.SelectorEventLoop()
     loop.set_task_factory(_make_task)
     return loop

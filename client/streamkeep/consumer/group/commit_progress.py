@@ -61,7 +61,8 @@ class CommitProgress:
         """Return whether an automatic commit is needed for this partition.
 
         `done` is the offset after the last processed record, and `delivered` is the consumer's position. No
-        commit is needed if the offset that was last committed or sent lies between the two.
+        commit is needed if the last offset committed or sent lies between the two, because it already covers
+        every processed record.
         """
         sent = self._sent[topic_partition]
         last = sent[-1] if sent else self._committed.get(topic_partition)

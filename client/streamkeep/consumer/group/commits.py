@@ -174,7 +174,7 @@ class GroupCommits:
         return any(positions.done(each) < positions.delivered(each) for each in self._fetcher.readers)
 
     def has_offset(self, topic_partition: TopicPartition) -> bool:
-        """Whether an offset is committed or in flight."""
+        """Whether the partition has a committed offset, or a commit that awaits its response."""
         return self._progress.has_offset(topic_partition)
 
     def committed_in_transaction(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:

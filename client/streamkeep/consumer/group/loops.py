@@ -25,8 +25,8 @@ T = TypeVar("T")
 
 _LOOP_HEADS = ("FOR_ITER", "GET_ANEXT")
 _LOOP_EXITS = ("POP_TOP", "POP_ITER")
-"""The bytecode instructions with which `break` and `return` discard a loop's iterator. Neither instruction
-can raise.
+"""The bytecode instructions with which `break` and `return` discard a loop's iterator. They cannot raise an
+exception, so a loop that ended at one of them was left on purpose.
 """
 _OUTSIDE_THE_BODY = ("YIELD_VALUE", "END_ASYNC_FOR")
 """If an iterator is released at one of these bytecode instructions, the loop's body did not raise. Either the

@@ -50,9 +50,9 @@ OnNotice = Callable[[Notice], Awaitable[None]]
 class GroupReading:
     """A consumer's participation in its group, starting with its first `subscribe`.
 
-    The consumer must call `admit` before each read, which runs rebalance hooks and checks the membership. It
-    must also call `admit` before it returns a buffered record after the time `until_s`. `turn_s` is the
-    longest allowed interval between these checks.
+    The method `admit` runs rebalance hooks and checks that the consumer is still a member. The consumer must
+    call it before each read. A check stays valid until the time in the attribute `until_s`, at most `turn_s`
+    seconds later. After that, even buffered records need a new check.
     """
 
     def __init__(

@@ -54,5 +54,8 @@ def _pattern_text(pattern: re.Pattern[str]) -> str:
 
 def _tied_topics(names: Iterable[str]) -> TiedTopics:
     if isinstance(names, str):
-        raise TypeError(f"tied takes lists of topics, such as [['orders', 'payments']], not {names!r}")
+        raise TypeError(
+            f"tied takes lists of topics, such as [['orders', 'payments']], not {names!r}; each list names "
+            "topics whose partitions are assigned together"
+        )
     return TiedTopics(topics=names)

@@ -1,8 +1,9 @@
 """Tracks, for transactions, the records that a program has received but not committed. Pure.
 
 After an abort these records are read again. If their partition is reassigned, the new owner also processes
-them, so a transaction that may contain their results must not commit. The consumer has to detect this itself:
-the broker sees only a commit that omits the partition, or one from a member that has since regained it.
+them, so a transaction that may contain their results must not commit. The consumer has to detect this itself.
+The broker cannot, because the commit looks valid to it: either the commit omits the partition, or the member
+owns the partition again by then.
 """
 
 from __future__ import annotations
@@ -50,8 +51,9 @@ class Uncommitted:
         again unless the program first begins another transaction.
         """
         self.missed: StreamkeepError | None = None
-        """Set if a transaction aborted without moving the consumer back to its uncommitted records. The next
-        transaction must then abort with this error, and move the consumer back.
+        """The error with which the next transaction must abort, or None. It is set if an earlier abort did
+        not rewind the consumer, so that a commit would skip records whose results were discarded. The new
+        abort does rewind the consumer.
         """
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
@@ -74,7 +76,8 @@ class Uncommitted:
         """
         if any(span.start < span.end and span.since_s <= at_s for span in self._spans.values()):
             self.missed = InvalidTransactionStateError(
-                "the offsets include records that were read before the last abort; they will be read again"
+                "the offsets include records that were read before the last abort; they will be read "
+                "again, so discard the records that you hold and continue reading"
             )
 
     def committed(self, partition: TopicPartition, offset: int) -> None:

@@ -1,4 +1,6 @@
-"""The consumers of a transactional producer, and the offsets that one transaction commits for each."""
+"""Tracks the consumers whose records a producer's transactions process, and the offsets that one transaction
+commits for each of them.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +34,8 @@ class TransactionJobs(ABC):
 
     @abstractmethod
     def _stage(self) -> OffsetRanges:
-        """Return the offsets of the jobs that the transaction's commit will acknowledge. Raises
-        LeaseLostError if this worker no longer holds some of them.
+        """Hand these work queue jobs over to the transaction's commit, and return the offsets that it will
+        acknowledge. Raises LeaseLostError if some jobs are no longer assigned to this queue consumer.
         """
 
     @abstractmethod
@@ -79,19 +81,20 @@ class NamedConsumers:
             consumer.rewind()
 
     def rewind_later(self) -> None:
-        """Make the next transaction abort, so that it rewinds the consumers to their first uncommitted
-        records.
+        """Arrange for the consumers to be rewound to their first uncommitted records, by making the next
+        transaction abort.
 
-        Called when `begin_transaction` is interrupted while the previous transaction is still ending. The
-        consumers cannot be rewound until that transaction's outcome is known.
+        Called when `begin_transaction` is interrupted while the previous transaction is still ending.
+        Rewinding at once is not possible, because the right offsets depend on whether that transaction
+        commits.
         """
         self._aborted_at_s = self._clock.monotonic()
         for consumer in list(self._consumers):
             _note_missed_abort(consumer, self._aborted_at_s)
 
     def could_not_begin(self) -> None:
-        """Record that a transaction could not begin. Each consumer rewinds at its next read, unless the
-        application first begins another transaction with the records that it has.
+        """Record that a transaction could not begin. So that its input is not skipped, each consumer rewinds
+        to its first uncommitted records at its next read, unless another transaction begins before that read.
         """
         self._aborted_at_s = self._clock.monotonic()
         for consumer in list(self._consumers):
@@ -130,8 +133,8 @@ class TransactionOffsets:
             self._chosen = list(dict.fromkeys([*self._chosen, *given]))
 
     def close(self) -> None:
-        """Use the consumer's current positions as the offsets to commit, unless the application has already
-        chosen offsets. Called just before the commit.
+        """Finalize the offsets just before the commit. If the application has chosen none, use the consumer's
+        current positions.
         """
         if self._offsets is None:
             self.add(None)

@@ -65,7 +65,9 @@ class TransactionalSender(Sender):
         if isinstance(error, ProducerFencedError):
             # A partition sees only a stale epoch, which a timeout also causes. The transaction's host knows
             # the reason.
-            error = TransactionAbortedError(f"the transaction was aborted by its host: {error.message}")
+            error = TransactionAbortedError(
+                f"the transaction was aborted by the broker that coordinates it: {error.message}"
+            )
         super()._fail(queue, batches, error)
         if batches:
             self.fail_transaction(error)

@@ -126,9 +126,11 @@ class TransactionSession:
         self._tied_members[member.group] = member.member_id
 
     async def tie(self, member: GroupMember) -> None:
-        """Ask the group to abort this producer's transaction if the group removes `member`. This only
-        shortens the wait for the partitions' next owners, so a failure here is logged and left for the commit
-        to detect.
+        """Ask the group to abort this producer's transaction if the group removes `member`.
+
+        This is an optimization: the consumers that take over the member's partitions then need not wait for
+        the transaction to time out. A failure is only logged, because a removed member's commit is refused
+        anyway.
         """
         if member.member_id and self._tied_members.get(member.group) != member.member_id:
             try:

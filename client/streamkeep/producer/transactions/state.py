@@ -100,13 +100,16 @@ class TransactionState:
         offsets = self._offsets.setdefault(new.identity.group, new)
         if offsets.consumer is not consumer:
             raise ValueError(
-                f"the transaction already commits for another consumer of '{new.identity.group}'"
+                "the transaction already commits offsets for another consumer of group "
+                f"'{new.identity.group}'; use only one consumer of each group in a transaction"
             )
         self._consumers.add(consumer)
         return offsets
 
     def add_input(self, source: Member | TransactionJobs) -> GroupMember:
-        """Add the consumer or the jobs that the transaction processes, and return their group member."""
+        """Register `source`, a consumer or some work queue jobs, as the transaction's input. Returns the
+        group membership of the consumer, or of the queue consumer that received the jobs.
+        """
         if not isinstance(source, TransactionJobs):
             return self.offsets_of(source).identity
         self._jobs = source, source._join_transaction()
@@ -212,7 +215,9 @@ class TransactionState:
                 reason = await self._session.end(commit=False, timeout_s=timeout_s)
         except (StreamkeepError, TimeoutError) as error:
             _logger.info(
-                "the host of '%s' has not confirmed an abort: %r", self._options.transactional_id, error
+                "the broker that coordinates transactional id '%s' has not confirmed an abort: %r",
+                self._options.transactional_id,
+                error,
             )
         else:
             if reason is not None and isinstance(cause, TransactionAbortedError):

@@ -320,10 +320,10 @@ def _schema_id(data: bytes) -> int:
 
 def _readable(fetch: Callable[..., Schema]) -> Schema:
     """Fetch a schema in a form that can be used for decoding. If the registry returns the text of a .proto
-    file, fetch the schema again as a file descriptor.
+    file, fetch the schema again in compiled form (a Protobuf descriptor).
 
-    The descriptor is not requested first, because Apicurio Registry fails that request for a schema that was
-    registered as a descriptor.
+    The plain request comes first because of a quirk of Apicurio Registry: if a schema was registered in
+    compiled form, the plain request returns that form, and asking for it explicitly fails.
     """
     schema = fetch()
     if schema.type == "PROTOBUF" and parse_descriptor(schema.text) is None:
