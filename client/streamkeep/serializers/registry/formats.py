@@ -132,14 +132,17 @@ def parse_descriptor(text: str) -> FileDescriptorProto | None:
 
 
 def _required_descriptor(text: str) -> FileDescriptorProto:
-    """Parse a file descriptor in base64, or as Apicurio Registry sends it: raw bytes, decoded as UTF-8."""
+    """Parse a schema registry's `text` as a Protobuf FileDescriptorProto, or raise ValueError. The text is
+    normally base64, but Apicurio Registry sends the serialized bytes directly as a string.
+    """
     found = parse_descriptor(text)
     if found is None and "\N{REPLACEMENT CHARACTER}" not in text:
         with suppress(DecodeError):
             found = FileDescriptorProto.FromString(text.encode())
     if found is None:
         raise ValueError(
-            "the registry does not send it as a file descriptor; pass the message class as schema"
+            "the registry does not send this Protobuf schema as a compiled descriptor "
+            "(FileDescriptorProto); pass the message class as schema"
         )
     return found
 
