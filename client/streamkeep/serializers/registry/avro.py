@@ -40,7 +40,7 @@ class AvroFormat:
         if reader is not None and reader.schema != self.schema:
             self._resolution = _parse_wrapped(self._inlined), _parse_wrapped(reader._inlined)
         self._is_raw = self.schema in ("bytes", {"type": "bytes"})
-        """Confluent's serializers write a top-level `bytes` value without its length."""
+        """Whether the schema is plain `bytes`, which is written without a length, as Confluent does."""
 
     def encode(self, value: Any) -> bytes:
         """Encode a value. Raises ValueError if it does not match the schema or cannot be stored exactly."""
