@@ -135,7 +135,11 @@ class ConsumerGroups:
             self._orphans.start(group)
         group, member, presence = self._find(name, member_id)
         if presence.stream is not None:
-            presence.stream.end(UnavailableError("the member has a newer session"))
+            presence.stream.end(
+                UnavailableError(
+                    "this session was closed because the same group member has opened a newer session"
+                )
+            )
         presence.connect(stream, self._clock.monotonic())
         self._store.when_stored(
             partial(stream.send, MemberResponse(accepted=self._accepted(request, timeout_ms)))
@@ -164,8 +168,9 @@ class ConsumerGroups:
     def heartbeat(self, group: str, member_id: str, heartbeat: MemberHeartbeat) -> None:
         """Respond to a member's heartbeat.
 
-        The response lets the member consume for another session timeout. If this broker has lost contact with
-        the cluster's coordinators, it therefore first confirms that it still hosts the group.
+        A response lets the member consume for another session timeout, so only the group's current
+        coordinator may send one. A broker that has lost contact with the metadata quorum may have been
+        replaced in that role, so it first confirms that it has not been.
         """
         presence = self._find(group, member_id)[2]
         presence.heartbeat(heartbeat, self._clock.monotonic())

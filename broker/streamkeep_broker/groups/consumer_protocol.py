@@ -81,5 +81,7 @@ class _Reader:
     def _take(self, size: int) -> bytes:
         start, self._position = self._position, self._position + size
         if size < 0 or self._position > len(self._data):
-            raise ValueError(f"a field of {size} bytes at position {start} does not fit")
+            raise ValueError(
+                f"the consumer protocol message has no room for a field of {size} bytes at position {start}"
+            )
         return self._data[start : self._position]

@@ -229,7 +229,7 @@ class Group:
             self.producers[producer_id] = record
 
     def hold(self, member: Member, record: MemberAssignmentRecord) -> None:
-        """Replace the member's current and target assignments."""
+        """Set the member's epoch, the partitions that it owns and its target assignment from `record`."""
         self._free(member)
         member.epoch = record.member_epoch
         member.held = {

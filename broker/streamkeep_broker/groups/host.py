@@ -91,7 +91,7 @@ class GroupShard:
         return failures
 
     def check_kafka_committer(self, name: str, sender: Identity) -> Member | None:
-        """Raise StreamkeepError unless the Kafka client is a member of the group that may commit offsets.
+        """Check that a Kafka client may commit offsets for the group `name`, or raise StreamkeepError.
 
         Returns the member if it uses the KIP-848 protocol, so that `offsets.commit` can check that it owns
         each partition. Returns None for the classic protocol, which has no such check.

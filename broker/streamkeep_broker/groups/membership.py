@@ -134,10 +134,11 @@ def raise_epoch(group: Group, *, departure: Departure | None = None, empty_since
 
 
 def _expire_starts(group: Group, replaced: Member | None) -> list[Change]:
-    """Return tombstones for the automatically saved start offsets of a group that has never committed.
+    """Return tombstones that delete a group's start offsets, if the group has no running consumers.
 
-    The list is empty while the group has any member other than `replaced`, the member that is being replaced.
-    The offsets are thus deleted only when all of the group's consumers have restarted.
+    Start offsets are saved automatically, to record where the consumers began to read. Nothing is deleted if
+    the group has committed real offsets, or has any member other than `replaced`, which is the old member of
+    a consumer that has just restarted.
     """
     if any(each is not replaced for each in group.members.values()) or not group.offsets_are_provisional:
         return []

@@ -29,8 +29,10 @@ class OrphanAborts:
         self._running: dict[tuple[str, int], asyncio.Task[None]] = {}
 
     def start(self, group: Group) -> None:
-        """Start aborting the transaction of each removed member of the group, unless an attempt is in
-        progress.
+        """Start aborting the transactions that members left open when they were removed from the group.
+
+        A member has a transaction if a transactional producer commits its offsets. Transactions that are
+        already being aborted are skipped.
         """
         for producer_id, record in orphans(group).items():
             if (group.name, producer_id) not in self._running:

@@ -1,10 +1,12 @@
 """Offsets that are committed in a transaction (KIP-447). Pure.
 
-The offsets are validated like any commit. They are then kept in the group's record for that producer, until a
-transaction marker commits or discards them. The producer's record remains after the marker, for two reasons.
-Its epoch is used to reject offsets that arrive late. Its member id identifies the transaction to abort if
-that member is removed from the group. A Kafka producer is never tied to a member, because some clients cannot
-recover from such an abort.
+The offsets are validated like any commit. They then wait in a record that the group stores for each
+transactional producer, until a transaction marker commits or discards them.
+
+That record remains after the marker, for two reasons. It has the producer epoch, which is used to reject
+offsets that arrive late. It also names the group member whose offsets the producer commits, so that the
+producer's transaction can be aborted if that member is removed. No member is named for a Kafka producer,
+because some Kafka clients cannot recover from such an abort.
 """
 
 from __future__ import annotations
@@ -171,17 +173,21 @@ def orphans(group: Group) -> dict[int, GroupProducerRecord]:
 
 
 def untie(group: Group, producer_id: int) -> Change:
-    """Return the change that removes the link between a transactional producer and its group member."""
+    """Return the change that makes the group forget which member's offsets this producer commits.
+
+    Removing that member then no longer aborts the producer's transaction.
+    """
     record = copy(group.producers[producer_id])
     record.member_id = ""
     return producer_change(group.name, producer_id, record)
 
 
 def untie_idle(group: Group, member: Member) -> list[Change]:
-    """Return the changes that unlink a leaving member from its producers that have no pending offsets.
+    """Return the changes that keep a member's clean exit from aborting its producers' transactions.
 
-    The transactions of those producers are then not aborted when the member is removed. An application that
-    closes its consumer cleanly is not hung, and may keep using its producer.
+    Removing a member normally aborts the transactions of the producers that commit its offsets, in case the
+    application has hung. After a clean exit the application may still be using those producers, so the ones
+    without pending offsets are exempted.
     """
     return [
         untie(group, producer_id)

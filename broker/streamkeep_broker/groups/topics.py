@@ -89,7 +89,9 @@ def check_subscription(subscription: Subscription) -> None:
         )
     if any(len(tied.topics) < 2 for tied in subscription.tied):
         raise InvalidGroupRequestError(
-            "`tied` needs at least two topics", advice="Subscribe to a single topic by its name."
+            "`tied` needs at least two topics, because it assigns their equally numbered partitions "
+            "to the same member",
+            advice="Subscribe to a single topic by its name.",
         )
     if subscription.assignor and subscription.assignor not in ASSIGNORS:
         known = ", ".join(ASSIGNORS)

@@ -129,9 +129,10 @@ class Host(ABC, Generic[S]):
             yield shard
 
     async def confirm_all(self) -> None:
-        """Confirm that this broker still leads all loaded partitions, so that a read of their state is valid.
+        """Confirm that this broker still leads every partition of the internal topic that it has loaded.
 
-        Call this directly after the read, without awaiting in between.
+        Call this after reading state from those partitions, to prove that the state was not stale. Do not
+        await in between, or the set of loaded partitions could differ from the one that was read.
         """
         stores = [shard.store for shard in self]
         for store in stores:
@@ -187,7 +188,9 @@ class Host(ABC, Generic[S]):
         self._loading.add(partition)
 
     def replay(self, partition: int, records: Iterable[Record]) -> None:
-        """Pass the partition's next stored records to its state machine."""
+        """Apply the next records of an internal topic's partition to the in-memory state that is being
+        loaded.
+        """
         if partition not in self._unsupported:
             try:
                 self._shards[partition].replay(records)

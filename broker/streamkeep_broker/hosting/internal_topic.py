@@ -40,10 +40,13 @@ NO_PRODUCER = 0
 
 
 class InternalTopic:
-    """Tells `host` when this broker starts or stops leading a partition of its internal topic.
+    """Tells `host` when this broker starts or stops leading a partition of an internal topic.
 
-    `barrier_key` is a record key that the host does not use. Followers of an older version can confirm their
-    leader only by acknowledging a record, so a tombstone with this key is written for that purpose.
+    `host` is the group or transaction coordinator, which stores its state in that topic.
+
+    Before it answers a read, `host` checks that the followers still accept this broker as leader. Followers
+    of an older version can show that only by acknowledging a record, so a tombstone is written for them. Its
+    key is `barrier_key`, which `host` must not use for anything else.
     """
 
     def __init__(
@@ -67,7 +70,9 @@ class InternalTopic:
         self._loads: dict[int, asyncio.Task[None]] = {}
 
     def start(self) -> None:
-        """Start telling the host which partitions of its topic this broker leads. Idempotent."""
+        """Start telling the group or transaction coordinator which partitions this broker leads.
+        Idempotent.
+        """
         if not self._is_started:
             self._is_started = True
             self._partitions.on_leadership.append(self._leadership_changed)
@@ -75,7 +80,9 @@ class InternalTopic:
                 self._leadership_changed(partition)
 
     async def stop(self) -> None:
-        """Stop telling the host about leadership changes, and reject its appends from now on."""
+        """Stop telling the group or transaction coordinator about leadership changes, and reject its
+        appends.
+        """
         if self._is_started:
             self._partitions.on_leadership.remove(self._leadership_changed)
         for log in self._logs.values():
@@ -107,8 +114,8 @@ class InternalTopic:
 class _LeaderLog:
     """Reads and appends to an internal topic's partition that this broker leads; see `ShardLog`.
 
-    While it loads the existing records, it also registers as a reader, to learn when the high watermark
-    moves.
+    Loading the existing records has to wait until they are replicated. This object therefore registers with
+    the partition as a reader meanwhile, so that it is told when the high watermark moves.
     """
 
     def __init__(

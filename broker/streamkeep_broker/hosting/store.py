@@ -30,11 +30,11 @@ class ShardLog(Protocol):
     """The log of an internal topic's partition, writable while this broker leads it in one leader epoch."""
 
     def append(self, records: Sequence[Record]) -> asyncio.Future[int]:
-        """Append the records as one batch, or raise StreamkeepError if nothing was appended.
+        """Append the records as one batch, and return a future for the batch's base offset.
 
-        The future gives the base offset once the high watermark has passed the batch. Futures complete in
-        append order. If the future fails, the batch may still be in the log, and the next leader then replays
-        it.
+        Raises StreamkeepError if nothing was appended. The future completes once the high watermark has
+        passed the batch, and futures complete in append order. If the future fails, the batch may still be in
+        the log, and the next leader then replays it.
         """
         ...
 
@@ -48,7 +48,10 @@ class ShardLog(Protocol):
 
 class _Waiter(NamedTuple):
     operation: int
-    """The number of the last append or leadership confirmation that was started before this wait."""
+    """The sequence number of the operation that this callback waits for.
+
+    An operation is an append, or a check that this broker still leads the partition.
+    """
     on_stored: Callable[[], None]
     on_error: Callable[[StreamkeepError], None] | None
 
@@ -95,10 +98,10 @@ class Store:
         self._track(confirmation)
 
     def retry_after_failure(self) -> None:
-        """If the last append or leadership confirmation failed, start a new leadership confirmation.
+        """Check again that this broker leads the partition, if the last such check or the last append failed.
 
-        Delayed responses are released only when a later append or confirmation succeeds. The host calls this
-        periodically, so that they are released even if no new request arrives.
+        After a failure, responses to clients wait until a later append or check succeeds. Call this
+        periodically, so that they are sent even if no new request arrives.
         """
         if self._has_failed and self.in_doubt:
             self._has_failed = False
@@ -121,11 +124,12 @@ class Store:
     def when_stored(
         self, on_stored: Callable[[], None], on_error: Callable[[StreamkeepError], None] | None = None
     ) -> None:
-        """Call `on_stored` once all appends and leadership confirmations so far have succeeded.
+        """Call `on_stored` once all appends so far are replicated, and pending leadership checks have passed.
 
-        Callbacks run in the order in which they were registered, and immediately if nothing is pending. If
-        the latest append or confirmation fails, `on_error` is called instead. Without `on_error`, `on_stored`
-        waits until a later one succeeds.
+        A leadership check confirms that this broker still leads the partition. Callbacks run in the order in
+        which they were registered, and immediately if nothing is pending. If the latest append or check
+        fails, `on_error` is called instead. Without `on_error`, `on_stored` waits for a later append or check
+        to succeed.
         """
         if self._closed_with is not None:
             if on_error is not None:
@@ -136,7 +140,8 @@ class Store:
             on_stored()
 
     async def wait_until_stored(self) -> None:
-        """Wait until all appends and leadership confirmations so far have succeeded.
+        """Wait until all appends so far are replicated, and all pending checks that this broker leads have
+        passed.
 
         Raises StreamkeepError on failure or timeout.
         """

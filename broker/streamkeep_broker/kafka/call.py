@@ -54,7 +54,7 @@ class Peer(Protocol):
     access: AccessControl
     budget: StreamBudget
     fetch_budget: StreamBudget
-    """Counts the records of a Fetch response. The connection releases them once the response is sent."""
+    """Counts the bytes of this connection's unsent Fetch response against the broker's memory limit."""
     rpcs: Mapping[UnaryMethod[Any, Any], UnaryHandler]
 
     def state(self, make: Callable[[], T]) -> T:

@@ -24,7 +24,10 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicOutcome
 T = TypeVar("T")
 
 DEFAULT_TIMEOUT_MS: Final = 5_000
-"""Long enough for a coordinator election and a new session."""
+"""The default timeout of a request that the broker forwards to the cluster's active coordinator.
+
+It is long enough for a new coordinator to be elected and for the broker to connect to it.
+"""
 MAX_TIMEOUT_MS: Final = 60_000
 TOPICS_PER_CALL: Final = 1_000
 """The most topics that the coordinator accepts in one request."""

@@ -39,7 +39,7 @@ OAUTHBEARER: Final = "OAUTHBEARER"
 MAX_LIFETIME_MS: Final = 2**31 - 1
 """The longest SASL session lifetime to report.
 
-A larger value would overflow when clients convert its unit.
+Clients convert the lifetime from milliseconds to finer units, in which a larger value could overflow.
 """
 
 _MECHANISMS: Final = {scram.MECHANISM: "scram", scram.SHA_512: "scram", PLAIN: "scram", OAUTHBEARER: "oidc"}
@@ -87,7 +87,7 @@ class ListenerSecurity:
             )
 
     def log_in(self, stream: ByteStream) -> Login:
-        """Return the object that tracks the authentication of a new connection."""
+        """Begin the authentication of a new connection, and return the `Login` that tracks its progress."""
         return Login(self, stream)
 
     def refuse(self, info: CallInfo, mechanism: str, reason: str, user: str = "") -> None:

@@ -1,1 +1,1 @@
-"""The transaction host: the state machine, its storage, and the markers that end transactions."""
+"""The transaction coordinator (called the transaction host here): its state machine, storage and markers."""

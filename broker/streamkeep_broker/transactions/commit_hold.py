@@ -12,8 +12,9 @@ from streamkeep_common.seams import Clock
 MIN_INTERVAL_S = 0.5
 """The shortest time from the start of one pause of transaction commits to the start of the next."""
 MAX_UNRELEASED = 100
-"""The most callers whose pause of commits is remembered. A limit is needed because a failed caller never
-releases its id.
+"""The most ids from `CommitHold.acquire` that are kept while they wait to be passed to `release`.
+
+Beyond this number the oldest is dropped, because a caller that has crashed never releases its id.
 """
 
 T = TypeVar("T")
@@ -22,9 +23,10 @@ T = TypeVar("T")
 class CommitHold(Generic[T]):
     """Pauses transaction commits for a bounded time, so that callers can read a consistent set of offsets.
 
-    Such a pause is a *hold*. Several callers can share one, and each gets its own id. When the time is up,
-    commits resume without waiting for the callers. An id stays valid until a transaction actually commits, so
-    a slow caller still succeeds on a broker that has nothing to commit.
+    Such a pause is a *hold*. A caller starts or joins one with `acquire`, reads the offsets, and calls
+    `release`, which tells it whether any transaction committed in between. When the time is up, commits
+    resume without waiting for the callers. A slow caller's offsets are still consistent if nothing actually
+    committed.
     """
 
     def __init__(self, clock: Clock, first_id: int) -> None:
@@ -43,9 +45,9 @@ class CommitHold(Generic[T]):
     async def acquire(self, hold_s: float, get_scope: Callable[[], T]) -> tuple[int, T]:
         """Pause transaction commits for up to `hold_s`, or join the pause that is already in effect.
 
-        Returns an id for `release`, and the result of `get_scope`, which tells what is paused and is called
-        once the pause can begin. The call waits if the previous pause began too recently, so that commits can
-        run most of the time.
+        `get_scope` is called as the pause begins, to note which transactions this broker coordinates at that
+        moment. Returns an id to pass to `release`, and the result of `get_scope`. The call waits if the
+        previous pause began too recently, so that commits can run most of the time.
         """
         while not self.is_active and (wait_s := self._next_begins_s - self._clock.monotonic()) > 0:
             await self._clock.sleep(max(wait_s, 0.001))
@@ -65,8 +67,8 @@ class CommitHold(Generic[T]):
     def release(self, hold_id: int) -> T | None:
         """End one caller's pause of transaction commits. Commits resume once no caller needs the pause.
 
-        Returns the value that `acquire` got from `get_scope`, or None if a transaction has committed since or
-        the id is unknown.
+        `hold_id` comes from `acquire`. If no transaction has committed since that call, the result is the
+        second value that it returned. Otherwise, or if the id is unknown, the result is None.
         """
         self._holders.discard(hold_id)
         if not self._holders:
@@ -74,13 +76,16 @@ class CommitHold(Generic[T]):
         return self._valid.pop(hold_id, None)
 
     async def wait(self) -> None:
-        """Wait until the current pause of transaction commits is released by all its callers or times out."""
+        """Wait until transaction commits may resume: everyone who paused them has finished, or the time is
+        up.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(max(self._ends_s - self._clock.monotonic(), 0.001)):
                 await self._released.wait()
 
     def commit_decided(self) -> None:
-        """Record that a transaction has committed, so that `release` returns None for every id issued so
-        far.
+        """Record that a transaction has committed.
+
+        Every caller that paused commits before now learns from `release` that its pause did not hold.
         """
         self._valid.clear()

@@ -92,10 +92,10 @@ class TransactionShard:
         """When each open transaction times out, on the monotonic clock."""
         self._completions: dict[str, _Completion] = {}
         self._unsaved: dict[str, None] = {}
-        """The transactional ids whose COMPLETE state is only in memory.
+        """The transactional ids whose COMPLETE state has not been written to the log yet.
 
-        Writing it is not urgent, because markers are idempotent, and a busy producer's next transaction makes
-        it unnecessary.
+        That write can wait: if it is lost, the next coordinator only sends the markers again, which is
+        harmless. If the producer begins another transaction first, the write is skipped.
         """
 
     # --- requests ---
@@ -109,7 +109,8 @@ class TransactionShard:
         it. A transition that would commit a transaction first waits while commits are paused by
         `TransactionHost.hold_commits`.
 
-        Pass `epoch_limit` if the transition limits epochs differently from `machine.epoch_limit_of`.
+        A producer gets a new producer id when its epoch reaches a maximum. `epoch_limit` overrides that
+        maximum.
         """
         while True:
             if self._is_overdue(transactional_id):
@@ -134,7 +135,10 @@ class TransactionShard:
         if completion is not None:
             await asyncio.wait([completion.task], timeout=MARKER_WAIT_S)
             if completion.task.cancelled():
-                raise NotLeaderError(f"this broker no longer hosts '{transactional_id}'")
+                raise NotLeaderError(
+                    f"this broker no longer hosts the coordinator of transactional id '{transactional_id}'; "
+                    "retry at its new coordinator"
+                )
 
     def missing_markers(self, transactional_id: str) -> list[Participant]:
         completion = self._completions.get(transactional_id)
@@ -279,7 +283,10 @@ class TransactionHost(Host[TransactionShard]):
         tasks = [task for shard in shards.values() for task in shard.commits_in_progress()]
         if tasks and (await asyncio.wait(tasks, timeout=MARKER_WAIT_S))[1]:
             self._hold.release(hold_id)
-            raise TransactionHostUnavailableError("a committed transaction is still waiting for its markers")
+            raise TransactionHostUnavailableError(
+                "cannot take a consistent snapshot of offsets while a committed transaction is still "
+                "waiting for its markers; try again"
+            )
         return hold_id, list(shards)
 
     async def release_commits(self, hold_id: int) -> None:

@@ -62,8 +62,9 @@ class HostCalls:
     async def register_kafka(self, writer: KafkaWriter, participants: Sequence[Participant]) -> int:
         """Make sure that these partitions or groups are in a Kafka producer's transaction.
 
-        Returns the producer epoch under which to store the transaction's records or offsets. It can be higher
-        than the epoch that the client sends, because it rises with every transaction.
+        Returns the producer epoch under which to store the transaction's records or offsets. The broker uses
+        a new epoch for every transaction, whereas a client may keep sending the same one, so the result can
+        be higher than the client's epoch.
         """
         if self._peers.image.feature_level < KAFKA_TRANSACTIONS_FEATURE_LEVEL:
             # The error is retriable, because this broker may not have learned of a recent upgrade yet.
@@ -91,13 +92,15 @@ class HostCalls:
             # The producer would assume that NOT_LEADER and similar errors refer to the partition it is
             # writing to.
             raise TransactionHostUnavailableError(
-                f"the host of '{transactional_id}' is not available: {error.message}"
+                f"the coordinator of transactional id '{transactional_id}' is not available: {error.message}"
             ) from error
         return response.producer_epoch
 
     async def abort_for_group(self, transactional_id: str, incarnation_id: bytes) -> None:
-        """Abort the open transaction of a producer whose consumer was removed from its group, and wait until
-        it has ended.
+        """Abort a producer's open transaction on behalf of a consumer group, and wait until it has ended.
+
+        The group does this when it removes the member whose offsets the producer commits. `incarnation_id`
+        identifies that producer instance, so that a later one with the same transactional id is not affected.
         """
         request = AbortTransactionRequest(
             transactional_id=transactional_id, incarnation_id=incarnation_id, reason=ABORTED_BY_GROUP

@@ -1,12 +1,13 @@
 """The state transitions of a transactional id for the requests of Kafka's producers. Pure.
 
-Streamkeep stores every transaction under a new producer epoch, the *stored epoch*, which is in
-`record.ticket`. A producer that uses Kafka's transaction protocol v1 instead sends one epoch for many
-transactions. The record therefore also has this *client epoch*, which is the last epoch that the producer was
-given. In protocol v2 (KIP-890), the producer gets a new epoch after every transaction, so the two are equal.
+The state of a transactional id is a TransactionRecord. Streamkeep stores every transaction under a new
+producer epoch, the *stored epoch*, which is in that state's `ticket` field. A producer that uses Kafka's
+transaction protocol v1 instead sends one epoch for many transactions. The state therefore also has this
+*client epoch*, which is the last epoch that the producer was given. In protocol v2 (KIP-890), the producer
+gets a new epoch after every transaction, so the two are equal.
 
-A request is *current* if it has the record's producer id and client epoch. It is *previous* if it has the
-pair that was current before, which happens after a lost response or a timeout. Any other request is fenced.
+A request is *current* if it has the state's producer id and client epoch. It is *previous* if it has the pair
+that was current before, which happens after a lost response or a timeout. Any other request is fenced.
 """
 
 from __future__ import annotations
@@ -97,10 +98,10 @@ def end(request: End, record: TransactionRecord | None, context: Context) -> Tra
 
 
 def continuing_client_epoch(record: TransactionRecord) -> int | None:
-    """Return the epoch that a Kafka producer sends, if it keeps that epoch after its last transaction ended.
+    """Return the epoch of a Kafka producer that uses one epoch for many transactions (protocol v1).
 
-    That is the case in transaction protocol v1, where sequence numbers continue in the next transaction.
-    Returns None if the producer gets a new epoch, or is not a Kafka client.
+    Such a producer's sequence numbers continue from one transaction to the next. Returns None if the producer
+    got a new epoch after its last transaction, or is not a Kafka client.
     """
     client, ended = machine.client_identity(record), record.ended
     if client is None or client.producer_id != ended.producer_id or client.epoch > ended.producer_epoch:

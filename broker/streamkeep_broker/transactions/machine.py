@@ -68,7 +68,10 @@ _REASONS = {
 
 
 class Context(NamedTuple):
-    """The inputs of a transaction state transition that come from the broker: the time and a producer id."""
+    """The inputs of a transaction state transition that the pure state machine cannot obtain itself.
+
+    These are the current time, and an unused producer id in case the transition has to assign one.
+    """
 
     now_ms: int
     unused_producer_id: int = 0
@@ -106,10 +109,10 @@ def client_identity(record: TransactionRecord) -> ProducerEpoch | None:
 
 
 def issue_client_epoch(record: TransactionRecord, *, previous: ProducerEpoch | None) -> TransactionRecord:
-    """Return a copy of the record that requires the Kafka producer to send the latest producer epoch.
+    """Return a copy of a transactional id's state in which the Kafka client's epoch is the latest epoch.
 
-    `previous` is the producer id and epoch that it sent before. A retried request with that pair can still
-    learn the new one, but cannot write.
+    `previous` is the producer id and epoch that the client used until now. A retried request with that pair
+    is still told the new pair, but cannot write.
     """
     issued = copy(record)
     issued.kafka.CopyFrom(KafkaProducer(client_epoch=record.ticket.producer_epoch))

@@ -53,9 +53,9 @@ class MarkerSender:
     def _by_leader(self, missing: dict[Participant, None]) -> dict[int, list[Participant]]:
         """Group the transaction's partitions and groups by the broker that must write their marker.
 
-        A partition that is missing from the metadata has been deleted, and needs no marker. It cannot be
-        merely too new: it was in the metadata when it joined the transaction, and a broker that takes over
-        the transaction has later metadata.
+        A partition that is missing from this broker's metadata has been deleted, and needs no marker. Stale
+        metadata cannot be the cause: the partition was known when it joined the transaction, and a broker
+        that takes over the transaction has even newer metadata.
         """
         leaders: dict[int, list[Participant]] = {}
         for participant in list(missing):

@@ -38,7 +38,10 @@ class _Counted:
         self._order = {member: number for number, member in enumerate(work.members)}
         self._loads = dict.fromkeys(work.members, 0)
         self._units: dict[str, dict[int, list[Unit]]] = {member: {} for member in work.members}
-        """The partitions assigned to each member, keyed by the index of their topic in `Work.kinds`."""
+        """The partitions assigned to each member, by member id and then by topic number.
+
+        Topics are numbered by their position in `Work.kinds`. Co-partitioned topics count as one.
+        """
 
     def units(self) -> Shares:
         return {
@@ -47,10 +50,10 @@ class _Counted:
         }
 
     def keep(self, number: int, kind: UnitKind, owners: Mapping[tuple[bytes, int], str]) -> list[Unit]:
-        """Leave a topic's partitions with their previous owners, if those still subscribe to the topic.
+        """Leave a topic's partitions with their previous `owners`, if those still subscribe to the topic.
 
-        Returns the remaining partitions, which need a new owner. `number` is the topic's index in
-        `Work.kinds`.
+        `kind` lists the topic's partitions and subscribers, and `number` identifies the topic. Returns the
+        remaining partitions, which need a new owner.
         """
         readers, free = frozenset(kind.readers), []
         for unit in kind.units:

@@ -11,13 +11,14 @@ Unit = tuple[tuple[bytes, int], ...]
 
 
 class UnitKind(NamedTuple):
-    """The partitions of one topic or set of co-partitioned topics, in order, and the members subscribed to
-    them.
+    """One topic's partitions to assign (`units`), and the members that may be given them (`readers`).
+
+    A set of co-partitioned topics counts as one topic. The partitions are in order.
     """
 
     units: tuple[Unit, ...]
     readers: tuple[str, ...]
-    """The ids of the subscribed members, in the order of `Work.members`. It is never empty."""
+    """The ids of the members that subscribe to this topic, in the order of `Work.members`. Never empty."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""The state machine of a group that uses Kafka's classic protocol. Pure.
+"""The state machine of a group that uses Kafka's classic protocol. It does no I/O of its own.
 
     Empty --first join--> PreparingRebalance --all have joined--> CompletingRebalance --leader syncs--> Stable
                                  ^--------- a member joins, changes or leaves ---------'-----------------'
@@ -7,8 +7,9 @@ The members, assignments and group state are stored as records, so a broker that
 continues from the same state. Only sessions, deadlines and waiting requests are kept in memory. Every step
 writes its records before it changes memory, so a step whose write fails can simply be repeated.
 
-A crash can lose the later records of a large write. The group's record therefore precedes the members'
-records when a rebalance starts, and follows them when it ends.
+A crash can lose the later records of a large write. The record with the group's state is therefore written
+before the members' records when a rebalance starts, and after them when it ends. A partly written change thus
+always leaves the group in a rebalance, and never stable with incomplete assignments.
 """
 
 from __future__ import annotations
@@ -206,7 +207,10 @@ class ClassicGroup:
         if len(others) >= MAX_GROUP_MEMBERS:
             raise GroupFullError(f"group {self.name} already has the maximum of {MAX_GROUP_MEMBERS} members")
         if sum(each.size_bytes for each in others) + request.about.ByteSize() > MAX_GROUP_BYTES:
-            raise GroupFullError(f"the members of group {self.name} would exceed {MAX_GROUP_BYTES} bytes")
+            raise GroupFullError(
+                f"the metadata of the members of group {self.name} would exceed {MAX_GROUP_BYTES} bytes; "
+                "use fewer members or smaller subscriptions"
+            )
 
     def _offer(self, member_id: str, until_s: float) -> None:
         if len(self._offered_ids) >= MAX_GROUP_MEMBERS:
@@ -343,11 +347,13 @@ class ClassicGroup:
         member_id, record = self.check_member(request.sender).member_id, self.group.record
         if request.protocol_type not in (None, record.protocol_type):
             raise InconsistentGroupProtocolError(
-                f"group {self.name} has protocol type {record.protocol_type!r}"
+                f"group {self.name} has protocol type {record.protocol_type!r}, but the SyncGroup request "
+                "names another type"
             )
         if request.protocol_name not in (None, record.classic.protocol_name):
             raise InconsistentGroupProtocolError(
-                f"group {self.name} uses protocol {record.classic.protocol_name!r}"
+                f"group {self.name} uses protocol {record.classic.protocol_name!r}, but the SyncGroup "
+                "request names another protocol"
             )
         self.last_seen_s[member_id] = now.s
         if self.state == CLASSIC_PREPARING_REBALANCE:

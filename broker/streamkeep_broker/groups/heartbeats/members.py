@@ -84,14 +84,18 @@ class HeartbeatResult(NamedTuple):
 
 
 class _Session:
-    """Takes the place of a member's stream for a KIP-848 client, to which nothing can be pushed."""
+    """The session of a KIP-848 client.
+
+    It has the interface of the gRPC stream through which the broker pushes messages to a Streamkeep consumer,
+    but sends nothing, because Kafka clients only poll.
+    """
 
     def __init__(self, peer: str) -> None:
         self.peer = peer
         self.reconciliation = Reconciliation()
 
     def send(self, response: MemberResponse) -> None:
-        """Do nothing, because the client's next heartbeat reads the group's state."""
+        """Discard `response`. A Kafka client learns of changes from the reply to its next heartbeat."""
 
     def end(self, error: StreamkeepError | None) -> None:
         """Do nothing, because the client's next heartbeat finds that the member is gone."""
@@ -107,7 +111,9 @@ class HeartbeatMembers:
         self._topics = environment.topics
 
     async def heartbeat(self, request: Heartbeat) -> HeartbeatResult:
-        """Handle a heartbeat, and return or raise once the state that the outcome reveals is replicated."""
+        """Handle a KIP-848 heartbeat. The result or error is delayed until the group's state is
+        replicated.
+        """
         try:
             return self._handle(request)
         finally:
@@ -183,7 +189,10 @@ class HeartbeatMembers:
         """Validate an existing member's heartbeat, renew its session, and return that session."""
         presence, now_s = self._presence(group, member.member_id), self._now_s()
         if any(group.holders.get(each, member.member_id) != member.member_id for each in request.owned or ()):
-            raise FencedMemberEpochError(f"this member's partitions belong to another member of {group.name}")
+            raise FencedMemberEpochError(
+                f"the heartbeat lists partitions that now belong to another member of {group.name}; give "
+                "them up and rejoin the group"
+            )
         if presence.stream is None and presence.broken_at_s is None and not member.about.has_left:
             presence.connect(_Session(request.peer), now_s)
         session = presence.stream
@@ -250,7 +259,10 @@ class HeartbeatMembers:
             )
         if request.owned is None and state.needs_report(member, self._now_s()):
             # Clients send all fields again after an error. The protocol has no other way to ask for them.
-            raise UnavailableError("the group's host needs a heartbeat that lists the member's partitions")
+            raise UnavailableError(
+                "the group coordinator needs to know which partitions this member owns; send a heartbeat "
+                "that lists them"
+            )
 
     def _leave(self, group: Group, member: Member, *, keeps_place: bool) -> None:
         request = LeaveGroup(reason=CLOSED_BY_PROGRAM, keeps_place=keeps_place)

@@ -16,14 +16,18 @@ from streamkeep_broker.groups.group import Member, Partition
 
 REPORT_REQUEST_INTERVAL_S = 3.0
 UNSUBSCRIBED_WAIT_S = 10.0
-"""How long the next assignment waits for a client to take partitions of a topic that it unsubscribed from."""
+"""How long to wait for a client to acknowledge partitions of a topic that it has since unsubscribed from.
+
+The client may never acknowledge them, so after this time it is sent its next assignment anyway.
+"""
 
 
 class _Unconfirmed(NamedTuple):
-    """Partitions that were sent to a client, which has either ignored them or is still taking them.
+    """Partitions that were assigned to a client, but that its heartbeats have not listed as owned.
 
-    `report` is what the client last said it owns. It repeats that report until it has applied an assignment.
-    It is None after a change of the group's host, until the client has repeated it.
+    The client has either ignored them or is still applying the assignment. `report` has the partitions that
+    its heartbeats did list, which stay the same until it finishes applying an assignment. After the group's
+    coordinator changes, `report` is None until a heartbeat lists them again.
     """
 
     partitions: frozenset[Partition]
@@ -65,8 +69,8 @@ class Reconciliation:
     def resume(self, member: Member, epoch: int, now_s: float) -> None:
         """Initialize the state for a client whose last assignment came from the group's previous coordinator.
 
-        `epoch` is the member epoch of that assignment. The assignment itself was not stored, so it is assumed
-        to include every partition that it could have included.
+        `epoch` is the member epoch of that assignment. The assignment itself was not stored, so to be safe,
+        the client is assumed to have been sent every partition that was the member's at that epoch.
         """
         if epoch == member.epoch:
             self.partitions = frozenset(member.readable)
@@ -78,7 +82,10 @@ class Reconciliation:
         self.forget_report(now_s)
 
     def forget_report(self, now_s: float) -> None:
-        """Treat the client's assignment as unacknowledged until a heartbeat lists its partitions again."""
+        """Forget which partitions the client last reported owning.
+
+        Its assignment then counts as unacknowledged until a heartbeat lists its partitions again.
+        """
         self._reported, self._is_acknowledged, self._report_due_s = None, False, now_s
 
     def report(self, epoch: int, owned: frozenset[Partition] | None, now_s: float) -> None:
@@ -106,9 +113,9 @@ class Reconciliation:
     ) -> None:
         """Mark the latest assignment as applied if the client last reported owning exactly its partitions.
 
-        `subscribed` and `existing` contain topic ids. Partitions of deleted topics are ignored, because the
-        client cannot look up their topic names. The same can happen after the client unsubscribes from a
-        topic, so that topic's partitions stop delaying the next assignment after `UNSUBSCRIBED_WAIT_S`.
+        `subscribed` and `existing` contain topic ids. A client cannot accept partitions whose topic name it
+        cannot look up. Partitions of deleted topics are therefore ignored. Those of a topic that the client
+        has unsubscribed from are ignored after `UNSUBSCRIBED_WAIT_S`.
         """
         if self._reported is None:
             return
@@ -126,11 +133,11 @@ class Reconciliation:
         self._blocking_since_s = None
 
     def released(self, member: Member, now_s: float) -> list[Partition]:
-        """Return the revoked partitions that the client has given up, and that other members may now be
-        given.
+        """Return the revoked partitions that the client has given up, so that other members may have them.
 
-        The list is empty until the client has acknowledged the latest assignment that it was sent. Partitions
-        that the client may still be taking are kept until its report changes or its rebalance timeout passes.
+        The list is empty until the client has acknowledged its latest assignment. A partition that the client
+        was sent but never acknowledged may still come into use. It is left out until the client's heartbeats
+        list different partitions, or its rebalance timeout passes.
         """
         if not self._is_acknowledged:
             return []

@@ -1,10 +1,13 @@
 """Decides which member of a queue gets which record, and applies the outcomes. Pure.
 
-In a queue ordered by key, only each key's oldest unfinished record (its *head*) is stored. The records
-blocked behind it are tracked in memory. A broker that takes over the queue *rebuilds* that list by rereading
-each partition from its oldest head to the queue's read position (the *cursor*). No new records are read from
-the partition meanwhile. A head that finishes during the rebuild, before its successor is known, is *parked*:
-it stays stored, so that its key stays blocked.
+In a queue ordered by key, a record is *blocked* until all earlier records with its key are finished. The
+queue's stored state has only each key's oldest unfinished record (its *head*), and the list of blocked
+records is kept in memory.
+
+A broker that takes over the queue *rebuilds* that list by rereading each partition from its oldest head to
+the queue's read position (the *cursor*). No new records are read from the partition meanwhile. A head that
+finishes during the rebuild, before the next record with its key has been found, is *parked*: it stays in the
+stored state, so that its key stays blocked.
 """
 
 from __future__ import annotations
@@ -43,8 +46,9 @@ _END = 2**63 - 1
 class Limits(NamedTuple):
     """The size limits of one work queue.
 
-    The queue stops reading new records when it reaches `ranges`, `records` or `blocked`. `turn_records` and
-    `turn_bytes` limit how much is leased in one pass, before other tasks get to run.
+    The queue stops reading new records when it has `records` unfinished records, `ranges` offset ranges of
+    such records, or `blocked` records that wait for an earlier one with the same key. `turn_records` and
+    `turn_bytes` limit how much is handed to members before other tasks get to run.
     """
 
     ranges: int = 100_000
@@ -149,8 +153,10 @@ class Dispatcher:
         partition, and whether the records are suspected of crashing workers.
         """
         self._rebuilding: dict[int, int] = {}
-        """The next offset to read in each partition that is being reread to find the records blocked by their
-        key.
+        """The next offset to read in each partition that is being reread after this broker took over the
+        queue.
+
+        Rereading finds the records that must wait for an earlier record with the same key.
         """
         self._log_starts: dict[int, int] = {}
         for partition in state.cursors:
@@ -248,11 +254,11 @@ class Dispatcher:
         self.state.put(each._replace(state=WAITING, time_ms=due_ms))
 
     def _runs_in_state(self, state: int, partition: int, start: int, end: int) -> list[list[Range]]:
-        """Return the groups of neighbouring record ranges between two offsets that are in `state`.
+        """Return the ranges of unfinished records in `state` between two offsets, as lists of neighbours.
 
-        The groups are in descending offset order, in which the caller must finish them. Finishing an earlier
-        group first could unblock a record between the ranges of a later group, and that record would then be
-        finished along with them.
+        The lists come highest offsets first, and the caller must remove them from the queue in that order.
+        Removing a record makes the next one with its key deliverable. In ascending order, that next record
+        could land inside a list that is yet to be removed, and would be removed with it.
         """
         return [run for run in reversed(self.state.runs(partition, start, end)) if run[0].state == state]
 
@@ -261,9 +267,9 @@ class Dispatcher:
         self._pass_keys_on(run)
 
     def _pass_keys_on(self, run: Sequence[Range]) -> None:
-        """Mark neighbouring ranges of a work queue's records as finished.
+        """Finish the records in `run`, and let the next record with each of their keys be delivered.
 
-        In a queue ordered by key, the next record with each of their keys becomes available for delivery.
+        `run` has successive offset ranges of one partition. Keys matter only in a queue ordered by key.
         """
         partition = run[0].partition
         self.state.remove(run)
@@ -369,8 +375,11 @@ class Dispatcher:
                 heappush(self._due.setdefault((partition, each.losses >= SUSPECT_LOSSES), []), start)
 
     def _lease_due(self, turn: Turn, records: Records, partition: int, *, is_suspect: bool) -> None:
-        """Lease a partition's due records in offset order, so that uncached batches are fetched in that order
-        too.
+        """Lease to members those waiting records of a partition whose delivery time has come.
+
+        `turn` limits how much is leased. `is_suspect` selects either the records that are suspected of
+        crashing workers or all others. Records go in offset order, so that their batches are fetched in
+        order.
         """
         starts = self._due[partition, is_suspect]
         while starts and turn.is_open:
@@ -426,10 +435,10 @@ class Dispatcher:
             turn.records_left -= 1
 
     def _admit(self, turn: Turn, partition: int, frame: Frame, index: int, stop: int) -> int:
-        """Lease, delay or block each of a batch's new records, from position `index` up to `stop`.
+        """Lease a batch's records from position `index` up to `stop` to members, or make them wait.
 
-        Returns the position of the first record that was not handled, which is before `stop` if a limit was
-        reached.
+        A record waits for its delivery time, or for an earlier one with its key. Returns the position of the
+        first record that was not handled, which is before `stop` if a limit was reached.
         """
         if index == stop:
             return index
@@ -523,10 +532,10 @@ class Dispatcher:
             self._rebuilding[partition] = first.end
 
     def _rebuild(self, turn: Turn, records: Records, partition: int) -> None:
-        """After a takeover, reread a partition to find the records that wait for an earlier one with the same
-        key.
+        """Reread a partition to find the records that wait for an earlier record with the same key.
 
-        On reaching the queue's read position, unblock the keys whose earlier record has finished meanwhile.
+        That list is kept only in memory, so a broker that takes over the queue must rebuild it. If a record
+        was finished during the rebuild, the next one with its key becomes deliverable when the rebuild ends.
         """
         cursor, heads = self.state.cursors[partition].offset, self.state.heads
         while (start := max(self._rebuilding[partition], self._log_starts.get(partition, 0))) < cursor:

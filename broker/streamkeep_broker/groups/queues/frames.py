@@ -36,7 +36,7 @@ _RECORD_OVERHEAD_BYTES = 150
 class Frame:
     """A record batch that a queue has fetched and verified. Its records are decoded only when needed.
 
-    The records of a batch that is marked as hidden are not delivered.
+    Pass `is_hidden` for a batch of an aborted transaction, so that its records are not delivered.
     """
 
     def __init__(self, batch: RecordBatch, *, is_hidden: bool = False) -> None:

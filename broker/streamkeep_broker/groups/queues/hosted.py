@@ -45,16 +45,16 @@ COMMIT_INTERVAL_S = 1.0
 WRITE_RETRY_S = 0.1
 RESPONSE_BYTES = 4 * MIB
 MAX_UNAPPLIED = 4 * MAX_HELD
-"""The most offsets whose reported outcomes may wait to be applied, per member.
+"""The most records per member whose acknowledgement, retry or release the queue has yet to process.
 
-A correct member stays well below it.
+A member that follows the protocol stays well below this limit.
 """
 
 _logger = logging.getLogger(__name__)
 
 
 class Quota(Protocol):
-    """Limits the bytes that are leased to one member."""
+    """Limits the rate, in bytes, at which a queue delivers records to one member."""
 
     def delay_s(self) -> float: ...
 
@@ -101,7 +101,8 @@ class Link:
                 raise InvalidRequestError(f"each retried range needs a delay of at most {MAX_DELAY_MS} ms")
             if self.unapplied + count > MAX_UNAPPLIED:
                 raise InvalidRequestError(
-                    "the member has reported outcomes for more records than it can hold"
+                    "the member has acknowledged, retried or released more records than one member can have "
+                    "in progress"
                 )
             self.settlements.append((each, count))
             self.unapplied += count
@@ -166,7 +167,10 @@ class HostedQueue:
         link = self.links.get(member_id)
         if link is None or link.stream is not stream:
             if not request.HasField("held"):
-                raise InvalidRequestError("the first queue request of a stream must list the held records")
+                raise InvalidRequestError(
+                    "the first queue request of a stream must set `held`, the list of records that the member"
+                    " is still processing"
+                )
             check_ranges(request.held)
             link = self.links[member_id] = Link(stream, quota, unpack_ranges(request.held))
         link.receive(request)
@@ -244,8 +248,9 @@ class HostedQueue:
     def _settle(self, member_id: str, link: Link, now_ms: int) -> bool:
         """Apply the outcomes, such as acknowledgements, that a member has reported for its records.
 
-        This stops at a report about a record that an open transaction is going to acknowledge. Returns
-        whether any report was applied, in which case the member needs a response.
+        `link` holds the member's reports, in order. A report about a record that an open transaction is going
+        to acknowledge must wait for that transaction to end, and so must all later reports. Returns whether
+        any report was applied, in which case the member needs a response.
         """
         if not link.settlements and link.held is None:
             return False
@@ -295,7 +300,11 @@ class HostedQueue:
     # --- maintenance ---
 
     def tick(self) -> None:
-        """Expire records, free cached frames, and publish the committed offsets."""
+        """Do the queue's periodic work.
+
+        This forgets records that retention has deleted, frees cached batches that are no longer needed, and
+        saves the queue's progress as the group's committed offsets.
+        """
         self.follow_topics()
         for partition, source in self.reader.sources.items():
             if source.log_start_offset != UNKNOWN:

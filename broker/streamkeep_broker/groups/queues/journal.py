@@ -1,9 +1,10 @@
 """Stores the state of a queue under a fixed set of keys (*slots*) of `__consumer_offsets`. Pure.
 
 Slot 0 holds a snapshot, and the following slots hold the later changes, in order. A new snapshot starts a new
-generation, which makes the other slots obsolete without deleting them. Slots are reused because the topic
-keeps tombstones for a day. With one key per range of records, a broker that takes over the queue would have
-to replay millions of records.
+generation, which makes the other slots obsolete without deleting them.
+
+Reusing a few keys keeps the compacted topic small. If every range of queued records had its own key, each
+would leave a tombstone for a day, and a broker that takes over the queue would have to replay millions.
 """
 
 from __future__ import annotations
@@ -50,9 +51,10 @@ class Journal:
             self._advance(self._next_slot, change)
 
     def write(self, append: Callable[[int, QueueSlot], None]) -> None:
-        """Store the queue's unsaved change, if any, by calling `append` with a slot number and its value.
+        """Store the queue's unsaved change, if any, in `__consumer_offsets` by calling `append`.
 
-        If `append` raises, the change stays unsaved and is included in the next write.
+        `append` is given a number that selects one of the queue's record keys, and the value to store. If it
+        raises, the change stays unsaved and is included in the next write.
         """
         if not self.state.has_change:
             return

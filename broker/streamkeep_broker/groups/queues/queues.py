@@ -125,7 +125,7 @@ class Queues:
     # --- creation ---
 
     def admit(self, request: JoinGroup) -> None:
-        """Check a join before the member is added, and create its queue if necessary."""
+        """Validate a request to join a work queue, and create that queue if it does not exist yet."""
         check_join(request)
         if request.instance_id or request.subscription.ByteSize():
             raise InvalidGroupRequestError("a member of a queue cannot have an instance id or a subscription")
@@ -149,7 +149,10 @@ class Queues:
         if group.queue is None:
             group.check_kind(GroupKind.QUEUE)
             if group.offsets or group.producers:
-                raise InconsistentGroupProtocolError(f"{name} is a consumer group with committed offsets")
+                raise InconsistentGroupProtocolError(
+                    f"{name} is a consumer group with committed offsets, so it cannot become a queue; choose "
+                    "another name or delete the group"
+                )
             if len(start_offsets) > len(topic.partitions) or min(start_offsets, default=0) < 0:
                 raise InvalidGroupRequestError(f"the start offsets are not valid for topic {topic.name}")
             self._store.write(_creation(name, expected, start_offsets))
@@ -227,10 +230,10 @@ class Queues:
             raise LeaseLostError(f"the transaction's jobs are no longer leased from queue {request.group}")
 
     def resolve(self, name: str, marker: WriteMarkersRequest) -> None:
-        """If the marker commits a transaction, acknowledge the queue records that the transaction includes.
+        """If the marker commits a transaction, apply the acknowledgements that it made in the queue `name`.
 
-        Call this before the producer's stored record is updated. After a crash in between, the resent marker
-        then still finds those records.
+        Call this before the marker clears the producer's pending acknowledgements from the group's stored
+        state. If the broker crashes between the two steps, the resent marker then still finds them.
         """
         queue = self._hosted.get(name)
         record = None if queue is None else queue.group.producers.get(marker.producer_id)

@@ -77,7 +77,8 @@ class Listener(Protocol):
 class Source:
     """The fetch state of one partition that a queue reads.
 
-    `partition` is the queue's number for that partition.
+    `partition` is the partition number, or the negative constant DEAD_LETTERS for the queue's dead-letter
+    topic.
     """
 
     def __init__(self, partition: int, topic_id: bytes, cache: FrameCache) -> None:

@@ -1,11 +1,12 @@
-"""The stored state of a queue: a cursor for each partition, and the unfinished ranges below it. Pure.
+"""The stored state of a work queue: how far it has read, and which records are unfinished. Pure.
 
-An offset below its partition's cursor is finished unless it lies in a range. With key order, only the oldest
-unfinished record of each key, its *head*, has a range. The later records of that key below the cursor are
-unfinished by implication.
+Each partition has a *cursor*, the next offset to read. Unfinished records below the cursor are stored as
+*ranges* of consecutive offsets, and any other offset below it is finished. The exception is a queue ordered
+by key, where only the oldest unfinished record of each key, its *head*, has a range. The later records of
+that key below the cursor are unfinished by implication.
 
-Every modification is also noted in a pending change, which `change` returns for storing. `replay`
-applies such a change, so a new host has exactly the state of the previous one.
+Every modification is also noted in a pending change, which `change` returns for storing. A broker that takes
+over the queue passes the stored changes to `replay`, and so arrives at exactly the same state.
 """
 
 from __future__ import annotations
@@ -24,8 +25,9 @@ from streamkeep_proto.v1.queues_pb2 import QueueChange
 WAITING = 0
 FINISHED = -1
 PARKED = -2
-"""The state of a finished record that still blocks its key, until the next record with that key has been
-found.
+"""The state of a finished record that is kept so that later records with its key are not delivered yet.
+
+It is used while a broker that has taken over the queue rereads the partition to find those later records.
 """
 
 NO_KEY = 0
@@ -94,7 +96,11 @@ class Header:
 
 
 class QueueState:
-    """A queue's read positions and unfinished records. Change it through its methods, except for `header`."""
+    """A work queue's read positions and unfinished records.
+
+    Change them only through the methods, which note each change for storing. The queue-wide counters and
+    flags in the attribute `header` may be assigned directly.
+    """
 
     def __init__(self) -> None:
         self.header = Header()
@@ -140,7 +146,9 @@ class QueueState:
         return ranges[index] if index >= 0 and offset < ranges[index].end else None
 
     def between(self, partition: int, start: int, end: int) -> list[Range]:
-        """Return the ranges between two offsets, clipped to them."""
+        """Return the offset ranges of unfinished records between `start` and `end`, clipped to those
+        bounds.
+        """
         starts, ranges = self._ranges.get(partition, ([], []))
         low, high = _overlap(starts, ranges, start, end)
         found = ranges[low:high]
@@ -151,10 +159,10 @@ class QueueState:
         return found
 
     def runs(self, partition: int, start: int, end: int) -> list[list[Range]]:
-        """Return the ranges of unfinished records between two offsets, grouping neighbours with the same
-        state.
+        """Return the offset ranges of unfinished records between `start` and `end`, split into lists.
 
-        A group never crosses a multiple of 2**31 offsets, so that its length fits into one stored entry.
+        Each list has successive ranges with the same delivery state. A new list also begins at each multiple
+        of 2**31 offsets, so that a list's length fits into the format in which the queue is stored.
         """
         found = self.between(partition, start, end)
         return [list(run) for _, run in groupby(found, key=lambda each: (each.state, each.start >> 31))]

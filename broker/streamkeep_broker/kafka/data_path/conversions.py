@@ -18,8 +18,10 @@ from streamkeep_common.records import CODEC_MASK
 T = TypeVar("T")
 
 LARGE_BYTES = 64 * KIB
-"""Batches above this size are converted one at a time, like compressed batches, whose real size is
-unknown.
+"""The size above which a batch counts as large when it is converted from or to Kafka's record format.
+
+Large batches wait for each other, so that only one is converted at a time. So do compressed batches, whose
+real size is unknown.
 """
 SHARE_S = 0.002
 """Batch conversions yield to other tasks after this much time.

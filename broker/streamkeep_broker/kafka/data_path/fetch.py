@@ -47,9 +47,9 @@ READER_LIFETIME_REQUESTS: Final = 128
 
 _STORAGE_ERROR_SINCE: Final = 6
 _OVERRIDES: Final[Overrides] = {errors_pb2.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR}
-"""The error code for a damaged replica.
+"""Makes Fetch report a corrupt log as KAFKA_STORAGE_ERROR.
 
-Consumers retry after it, and so reach the replica that takes over.
+Consumers retry after that error, and so reach the replica that takes over from the corrupt one.
 """
 _NO_RECORDS: Final = FetchedBatch(b"", ends_in_gap=True)
 

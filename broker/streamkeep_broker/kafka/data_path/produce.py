@@ -145,8 +145,10 @@ class Produce:
         self._received_at_s = 0.0
         self._responses: list[TopicProduceResponse] = []
         self._writer: KafkaWriter | None = None
-        """The producer of the request's transactional batches, or None until the first of them is
-        verified.
+        """The transactional id, producer id and epoch of the request's first transactional batch, or None so
+        far.
+
+        The request's other transactional batches must have the same values.
         """
         self._verification_error: StreamkeepError | None = None
         self._batch_count = 0
@@ -304,12 +306,13 @@ class Produce:
 
 
 def _as_transactional(produced: ProducedBatch, client_epoch: int, partition: Partition) -> ProducedBatch:
-    """Return a converted transactional batch with `client_epoch`, the epoch that the producer sent, attached.
+    """Return a transactional batch with `client_epoch`, the producer epoch that the client sent, attached.
 
-    The batch's own epoch is the one assigned by the transaction coordinator, which can be higher. Raises
-    OutOfOrderSequenceError if the partition does not know the producer and the batch does not start at
-    sequence 0. Only the first transaction of a client epoch is checked, because in later ones the producer's
-    state may simply have expired.
+    The batch itself is stored under an epoch from the transaction coordinator. That epoch equals
+    `client_epoch` in the client's first transaction with it, and is higher in later ones.
+
+    In that first transaction, a producer that the partition does not know must start at sequence 0, or
+    OutOfOrderSequenceError is raised. In later ones, the producer's state may simply have expired.
     """
     batch = produced.batch
     is_first_transaction = batch.producer_epoch == client_epoch

@@ -24,8 +24,8 @@ class VerifiedPartitions:
         self._writer: KafkaWriter | None = None
         self._stored_epoch = -1
         self._leader_epochs: dict[tuple[bytes, int], int] = {}
-        """The leader epoch that each partition had when the transaction coordinator was asked to verify
-        it.
+        """Each partition's leader epoch at the time when the transaction coordinator was asked whether the
+        partition is in the transaction.
         """
 
     async def verify(self, hosts: HostCalls, writer: KafkaWriter, partitions: Sequence[Partition]) -> None:
@@ -43,10 +43,11 @@ class VerifiedPartitions:
         self._leader_epochs.update(leader_epochs)
 
     def stored_epoch(self, partition: Partition) -> int:
-        """Return the producer epoch that the transaction coordinator assigned when `verify` was last called.
+        """Return the producer epoch under which to store a transactional batch in this partition.
 
-        The partition's batch is stored under that epoch. Raises NotLeaderError if the partition's leader
-        epoch has changed since, because the transaction may have ended meanwhile.
+        The transaction coordinator supplied that epoch when it confirmed that the partition is in the
+        transaction. Raises NotLeaderError if the leader epoch has changed since then, because another leader
+        may have written the transaction's marker in the meantime.
         """
         if self._leader_epochs.get(partition.log.key) != partition.leader_epoch:
             raise NotLeaderError(f"the leader of {partition.name} changed while the batch was waiting")

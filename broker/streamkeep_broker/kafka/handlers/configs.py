@@ -125,7 +125,8 @@ class ConfigHandlers(Handlers):
     async def _topic_defaults(self, call: Call) -> list[tuple[str, str | None, ConfigType]]:
         """Ask the coordinator for the default settings of new topics.
 
-        Clients pass these values to CreateTopics.
+        The replication factor and min ISR are capped at the number of brokers, because some clients copy
+        these defaults into a CreateTopics request, which would otherwise fail.
         """
         request = DescribeProcessSettingsRequest()
         described = await self._forwarder.call(methods.DESCRIBE_PROCESS_SETTINGS, request, call.info)

@@ -365,7 +365,8 @@ def _member_error(error: StreamkeepError) -> ErrorCode:
 def _merged(topics: Iterable[wire.OffsetFetchRequestTopic]) -> Mapping[str, Collection[int]]:
     """Return the requested partition numbers by topic name, without duplicates.
 
-    Each duplicate could otherwise add 4 KiB of offset metadata to the response.
+    The response has up to 4 KiB of commit metadata for each partition listed, so a small request that repeats
+    a partition could otherwise cause a huge response.
     """
     merged: dict[str, dict[int, None]] = {}
     for each in topics:
@@ -407,7 +408,9 @@ def _check_knows_topics(group: Group, image: ClusterImage) -> None:
     """
     unknown = {topic_id for topic_id, _ in group.offsets if topic_id not in image.topics}
     if any(int.from_bytes(each[TOPIC_ID_PREFIX_BYTES:ID_BYTES]) > image.index for each in unknown):
-        raise GroupLoadingError("the group's host does not have metadata for a requested topic yet")
+        raise GroupLoadingError(
+            "the group coordinator does not have metadata for a requested topic yet; try again"
+        )
 
 
 def _without_offsets(name: str, numbers: Iterable[int], code: int) -> wire.OffsetFetchResponseTopic:

@@ -235,7 +235,9 @@ class TransactionHandlers(Handlers):
 
 
 async def _hosted(call: Call) -> AsyncIterator[tuple[str, ours.TransactionRecord]]:
-    """Yield the transactional ids that this broker hosts and the client may describe, with their records."""
+    """Yield each transactional id that this broker coordinates and the client may describe, with its
+    state.
+    """
     request = ours.ListTransactionsRequest()
     while True:
         page = await call.rpc(methods.LIST_TRANSACTIONS, request)

@@ -69,7 +69,10 @@ def unpack_batch_header(batch: bytes | memoryview) -> BatchHeader:
     if size < HEADER_BYTES:
         raise CorruptBatchError(f"the batch claims {size} bytes, which is less than its header")
     if size != len(batch):
-        raise InvalidBatchError(f"expected exactly one batch, but got {len(batch)} bytes for one of {size}")
+        raise InvalidBatchError(
+            f"expected exactly one batch, but got {len(batch)} bytes while the batch header gives a "
+            f"size of {size}"
+        )
     if crc32c(memoryview(batch)[_HEADER_START:]) != checksum:
         raise CorruptBatchError("the batch does not match its checksum")
     return BatchHeader._make(_HEADER.unpack_from(batch, _HEADER_START))

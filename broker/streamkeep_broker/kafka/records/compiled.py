@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING
 
 PURE_PYTHON_VARIABLE = "STREAMKEEP_PURE_PYTHON"
-"""If this environment variable is 1, the compiled copy is not used."""
+"""If this environment variable is 1, Kafka records are converted in pure Python instead of compiled code."""
 MODULE_PREFIX = "_streamkeep_rows_"
 
 _PLAIN_MODULE = f"{__package__}.rows"
@@ -40,7 +40,9 @@ def load() -> ModuleType:
         try:
             return importlib.import_module(module_name())
         except ModuleNotFoundError:
-            _logger.debug("the Kafka record converter has not been compiled")
+            _logger.debug(
+                "the Kafka record converter has not been compiled; using the slower pure Python version"
+            )
         except ImportError as error:
             _logger.warning("cannot load the compiled Kafka record converter; using Python: %s", error)
     return importlib.import_module(_PLAIN_MODULE)

@@ -52,7 +52,9 @@ _ZIGZAGS: Final = _VARINTS[::2]
 _KEY_PREFIXES: Final = [_KEY_TAG + length for length in _VARINTS[:_TABLE_SIZE]]
 _VALUE_PREFIXES: Final = [_VALUE_TAG + length for length in _VARINTS[:_TABLE_SIZE]]
 _ROW_PREFIXES: Final = [length + b"\x00" for length in _ZIGZAGS]
-"""A row's length, followed by its attributes, which are unused."""
+"""The first bytes of a Kafka record, indexed by its length: that length as a varint, and a zero attributes
+byte.
+"""
 
 
 def _varint(number: i64) -> bytes:
@@ -199,7 +201,10 @@ class RowReader:
 
 
 def _copy_field(data: bytes, at: i64, prefixes: list[bytes], pieces: list[bytes]) -> i64:
-    """Append the key or value at `at` to `pieces` as a protobuf field, and return the position after it."""
+    """Append the key or value at `at` to `pieces` as a protobuf field, and return the position after it.
+
+    `prefixes` has the field's encoded protobuf tag and length, precomputed for each small length.
+    """
     size: i64 = data[at]
     if size < 0x80:
         at += 1
@@ -218,7 +223,10 @@ def _copy_field(data: bytes, at: i64, prefixes: list[bytes], pieces: list[bytes]
 
 
 def _header_fields(row: bytes, max_headers: i64) -> tuple[bytes, i64]:
-    """Convert the end of a row to the fields of RecordHeaders, except its index. Also return their count."""
+    """Convert a Kafka record's headers to protobuf, and return the encoded bytes and the number of headers.
+
+    `row` is the part of the record after its value. The result is a RecordHeaders message without `index`.
+    """
     count, at = _read_varint(row, 0)
     if count & 1 or count >> 1 > max_headers:
         raise ValueError(f"a record must have 0 to {max_headers} headers")
@@ -255,9 +263,10 @@ def _header_fields(row: bytes, max_headers: i64) -> tuple[bytes, i64]:
 
 
 class RowWriter:
-    """Writes a batch's columns as rows, some at a time.
+    """Encodes records in Kafka's record format, given parallel lists of their keys, values and deltas.
 
-    An empty column has its default: null keys, timestamp deltas of 0, or consecutive offsets.
+    Each call of `write` encodes one range of the records. An empty list stands for the default: null keys,
+    timestamp deltas of 0, or consecutive offsets.
     """
 
     def __init__(
