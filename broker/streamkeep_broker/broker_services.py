@@ -179,7 +179,11 @@ class BrokerServices:
             await self._next_image.wait()
 
     def close(self, stopping: ShuttingDownError, coordinators: Sequence[str]) -> None:
-        """Make every stream respond to the requests it has accepted and then close."""
+        """Make every stream respond to the requests it has accepted and then close.
+
+        `stopping` is the error that tells each client why. `coordinators` are the addresses of the cluster's
+        coordinators, where a client can look up another broker.
+        """
         closing = Closing(error=to_proto(stopping), coordinators=coordinators)
         for service in (self.produce, self._fetch, self._mirror_append, self._replicate):
             service.close(closing)

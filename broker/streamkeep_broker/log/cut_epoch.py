@@ -1,10 +1,11 @@
 """The file in which a mirrored partition's log records its latest *cut*. Blocking.
 
-A cut is a truncation that the cluster metadata orders for a mirror topic, for example at a failover. It is
-identified by a leader epoch.
+A cut is a truncation that the cluster metadata requires of a mirror topic's replicas, for example at a
+failover. It is identified by a leader epoch.
 
-A log that has ever been a mirror has this file, even if it was never cut. Recovery therefore knows, before
-the cluster's metadata arrives, that the log may hold compacted batches which were never committed here.
+The file also marks the log as a mirror, so every log that has ever been one has it, even without a cut.
+Recovery needs that mark before the cluster's metadata arrives. Unlike other logs, a mirror may hold compacted
+batches above its high watermark, because it copies them from its source cluster.
 """
 
 from __future__ import annotations
@@ -20,18 +21,18 @@ _MAX_DIGITS = 10
 
 
 def write_cut_epoch(disk: Disk, directory: Path, leader_epoch: int) -> None:
-    """Durably record that a mirror's log has applied all ordered truncations up to this leader epoch.
+    """Durably record that a mirror's log has applied every *cut* up to this leader epoch.
 
-    Raises OSError.
+    A cut is a truncation that the cluster metadata requires, for example at a failover. Raises OSError.
     """
     disk.write_file(directory / CUT_EPOCH_NAME, seal([_TITLE, str(leader_epoch)]))
 
 
 def read_cut_epoch(disk: Disk, directory: Path) -> int | None:
-    """Return the leader epoch of the latest ordered truncation (cut) that a mirror's log has applied.
+    """Return the leader epoch of the last *cut* that a mirror's log has applied.
 
-    Returns None if the log was never a mirror, and 0 if it has applied no cut or the file is damaged. Raises
-    OSError.
+    A cut is a truncation that the cluster metadata requires, for example at a failover. Returns None if the
+    log was never a mirror, and 0 if it has applied no cut or the file is damaged. Raises OSError.
     """
     path = directory / CUT_EPOCH_NAME
     if not disk.exists(path):

@@ -58,9 +58,10 @@ def finish_full_truncation(disk: Disk, directory: Path) -> None:
 
 
 def _ordered_offset(disk: Disk, order: Path) -> int:
-    """Read the log's new start offset from the intent file of a full truncation.
+    """Return the offset at which a log is to restart after being emptied, or 0 if the file `order` is
+    corrupt.
 
-    Returns 0 if that file is corrupt.
+    That file is written before the log is emptied, so that recovery can finish the job after a crash.
     """
     try:
         (text,) = unseal(read_beside(disk, order))

@@ -89,7 +89,7 @@ class LogManager:
         self.cluster_id: str | None = None
         """The cluster that the directories belong to; None until they are bound to one."""
         self.cluster_epoch = 0
-        """The latest cluster epoch recorded in any directory; 0 = none."""
+        """The highest cluster epoch (raised by each forced quorum recovery) in any directory; 0 = none."""
         self.clean_start = False
         """Whether the last shutdown was clean, or the directories are new."""
         self.boot_id = ""
@@ -313,15 +313,15 @@ class LogManager:
         log_dir.wrote(log, len(frames))
 
     async def truncate(self, log: PartitionLog, offset: int, *, keeps_copied: bool = False) -> None:
-        """Truncate the log so that no frame extends past `offset`.
+        """Truncate the log so that no batch extends past `offset`.
 
         Truncating below the high watermark lowers it and is logged as data loss. After a power failure the
         log is unchanged, truncated or partly truncated. Appends are rejected while the truncation runs, and
         it continues even if the caller is cancelled.
 
-        If compaction has gone beyond `offset`, the whole log is emptied instead. Mirrors can set
-        `keeps_copied`, so that this happens only if this replica did that compaction itself, and not if it
-        copied batches that were already compacted.
+        If the log has been compacted beyond `offset`, it is emptied instead, because the removed records may
+        have superseded older ones. With `keeps_copied`, only compaction by this replica counts for that rule,
+        and batches that arrived already compacted do not. Mirror topics use this option.
 
         Raises StorageFailedError, DiskFullError, CorruptLogError (also if the log has defects), or
         OffsetOutOfRangeError if `offset` is below the log start offset.
@@ -338,10 +338,10 @@ class LogManager:
         await self._rebuilder.truncate_fully(self._logs.open_directory_of(log), log, offset)
 
     async def record_cut(self, log: PartitionLog, leader_epoch: int) -> None:
-        """Durably record that a mirror's log has applied all ordered truncations (cuts) up to this leader
-        epoch.
+        """Durably record that a mirror's log has applied every *cut* up to this leader epoch.
 
-        An epoch of 0 means that there has been none. Raises StorageFailedError or DiskFullError.
+        A cut is a truncation that the cluster metadata requires, for example at a failover. An epoch of 0
+        means that there has been none. Raises StorageFailedError or DiskFullError.
         """
         await self._rebuilder.record_cut(self._logs.open_directory_of(log), log, leader_epoch)
 
@@ -394,8 +394,8 @@ class LogManager:
     def flush_delay_s(self) -> float:
         """How long a flush currently takes on the slowest disk that has not hung.
 
-        Limits on replication lag grow with this delay, so a hung disk would otherwise disable them for the
-        partitions on the broker's other disks.
+        The broker tolerates more replication lag while this value is high. Hung disks are left out, because
+        one of them would raise that tolerance without limit, even for partitions on healthy disks.
         """
         delays_s = (volume.flusher.delay_s for volume in self._volumes.values())
         return max((delay_s for delay_s in delays_s if delay_s < HUNG_FLUSH_S), default=0.0)

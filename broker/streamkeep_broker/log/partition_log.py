@@ -140,7 +140,7 @@ class LogOwner(Protocol):
 
 
 class NoOwner:
-    """The `LogOwner` of a log that has been recovered but is not yet hosted. It ignores all events."""
+    """A placeholder `LogOwner` that ignores all events, used until a `Partition` takes charge of the log."""
 
     leads = False
     may_have_readers = True
@@ -161,9 +161,11 @@ class NoOwner:
 class PartitionLog:
     """The log of one partition.
 
-    `settings` may be reassigned at any time. `owner` is set by the `Partition` that hosts the log.
-    `is_disk_behind` returns true while the disk has a large backlog of unflushed data. During that time, the
-    log acknowledges only flushed records, even with durability `os`.
+    `settings` may be reassigned at any time. `owner` is set by the `Partition` that uses the log.
+
+    With the topic setting `durability=os`, records can normally be acknowledged before they are flushed. That
+    is suspended while the disk has a large backlog of unflushed data, which the constructor's
+    `is_disk_behind` callback reports.
     """
 
     __slots__ = (
@@ -233,7 +235,9 @@ class PartitionLog:
     _failure: str
     """The write error that blocks appends until the log is recovered, or empty if there is none."""
     _refused: str
-    """Why appends are currently rejected, apart from defects; empty if they are accepted."""
+    """The error message with which appends are currently rejected, or empty. Corruption is checked
+    separately.
+    """
     _recent: RecentFrames
     _is_extent_unsaved: bool
     """Whether the log's compaction offsets (`compacted`) have changed since they were last saved."""
@@ -277,8 +281,10 @@ class PartitionLog:
         self.flushed_end_offset = recovered.flushed_end_offset
         self.log_end_offset = recovered.segments[-1].next_offset
         self.lowered: Checkpoint | None = None
-        """While the log is being truncated or quarantined, the checkpoint that recovery may rely on after a
-        crash.
+        """The offsets to checkpoint in place of the log's own while its files are being truncated or
+        replaced.
+
+        They are low enough that recovery after a crash does not expect removed records. None at other times.
         """
         self._segments = Segments(
             self.path,
@@ -693,9 +699,10 @@ class PartitionLog:
     def _retained_since_ms(self, number: int) -> int:
         """Return the time from which retention measures the age of the segment at index `number`.
 
-        This is normally the segment's greatest timestamp. The empty batches with which a mirror skips offsets
-        have no timestamps, so the file's modification time also counts for their segments. Deleting those at
-        once would put committed offsets out of range, although the groups have missed no record.
+        This is normally the segment's greatest timestamp. A mirror topic fills gaps in its offsets with empty
+        batches, which have no timestamps, so a segment with such batches could look old enough to delete at
+        once. That would put consumers' committed offsets out of range, so the file's modification time also
+        counts for such a segment.
         """
         segment, skipped = self._segments.all[number], self.skipped_offsets
         largest_ms = self._segments.largest_timestamp_ms(number)
@@ -778,9 +785,11 @@ class PartitionLog:
         return unpack_header(data.data).base_timestamp_ms
 
     def replace_segments(self, cleaned: CleanedSegment) -> Segment:
-        """Replace the compacted segments with compaction's output in memory, and return the new segment.
+        """Swap the output of compaction (`cleaned`) in for the segments it was made from, and return the new
+        segment.
 
-        The new segment's file still has its temporary name; the caller renames it.
+        Only the in-memory list of segments changes. The new file still has its temporary name, and the caller
+        renames it.
         """
         base_offset = cleaned.base_offsets[0]
         path = cleaned_path(self.path, base_offset, LOG_SUFFIX)
@@ -796,9 +805,9 @@ class PartitionLog:
         return compacted
 
     def _save_extent(self) -> None:
-        """Write the offsets up to which the log is compacted to their file, if they have changed.
+        """Save how far the log is compacted to a file in its directory, if that has changed.
 
-        They change when a follower copies batches that its leader has compacted. The file is synced by the
+        It changes when a follower copies batches that its leader has compacted. The file is synced by the
         same flush as those batches.
         """
         if self._is_extent_unsaved:

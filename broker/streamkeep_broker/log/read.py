@@ -3,9 +3,10 @@
 Data in the page cache is read on the event loop, and other data on a worker thread. The offset index gives an
 approximate position, and walking the frame headers finds the exact one.
 
-The checksums of the records are normally left to the receiver, but are verified here on a reader's first
-read. A client that received corrupt records fetches them again, and that check shows whether the damage is on
-this disk. After its first read, a reader at the end of the log is served from memory (`RecentFrames`).
+The checksums of the records are normally left to the client to verify. A client that finds corrupt records
+starts a new fetch at that offset. The broker therefore verifies the first read of each fetch itself, which
+shows whether the damage is on this disk. After its first read, a reader at the end of the log is served from
+memory (`RecentFrames`).
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ class ReadCursor:
         self.segment: Segment | None = None
         self.indexed: Segment | None = None
         self.index: SegmentIndex | None = None
-        """The index of the segment `indexed`.
+        """The offset index that this reader loaded last. The attribute `indexed` says which segment it
+        belongs to.
 
         Each reader keeps its own, so that readers do not evict each other's.
         """
@@ -82,7 +84,7 @@ class _Bound(NamedTuple):
     position: int
     end_offset: int
     next_offset: int | None
-    """The offset that begins at byte `position` if that is the current end of the segment, and otherwise
+    """The offset of the next record to be appended if this bound is at the end of the segment, or else
     None.
     """
 

@@ -41,10 +41,11 @@ class RetentionClock:
         return self._time_ms(self._earliest_s)
 
     def expiry_time_ms(self, retention_ms: int) -> int:
-        """Return the current time for expiring small state, such as producer ids and committed offsets.
+        """Return the time to compare with when deciding whether producer ids or committed offsets have
+        expired.
 
-        This is normally `now_ms()`. After startup it is 0 for an hour, or for `retention_ms` if that is
-        shorter. Nothing expires during that time, in case every clock in the cluster started out wrong.
+        This is normally the current time. For an hour after startup, or for `retention_ms` if that is
+        shorter, it is 0 so that nothing expires, in case every clock in the cluster started out wrong.
         """
         uptime_s = self._clock.monotonic() - self._started_at_s
         return self.now_ms() if uptime_s >= min(TRUSTED_AFTER_S, retention_ms / 1000) else 0
@@ -52,7 +53,8 @@ class RetentionClock:
     def stamp_ms(self) -> int:
         """Return the timestamp to store with new state, from which that state's age is later measured.
 
-        A forward jump of the wall clock takes effect at once, so that the state does not expire too early.
+        If the wall clock has just jumped forward, the timestamp uses the new time at once. A timestamp from
+        before the jump would later make the state look older than it is.
         """
         self._observe()
         is_behind = self._settled_s - self._wall_s > STEP_S

@@ -30,7 +30,7 @@ def unseal(data: bytes) -> list[str]:
     start = data.rfind(b"crc32c ")
     body = data[: max(start, 0)]
     if start < 0 or data[start:] != f"crc32c {crc32c.crc32c(body):08x}\n".encode():
-        raise BrokenSealError("its checksum does not match its contents")
+        raise BrokenSealError("the file's checksum does not match its contents")
     try:
         return body.decode().splitlines()
     except UnicodeDecodeError as error:

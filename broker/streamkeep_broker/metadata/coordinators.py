@@ -34,7 +34,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 RECONNECT = RetryPolicy(first_wait_ms=50, max_wait_ms=500)
-"""The backoff between attempts at one coordinator. Retries never stop, so the budget is ignored."""
+"""The backoff between attempts to connect to one coordinator. The attempts go on without a time limit."""
 
 SEARCH = RetryPolicy(first_wait_ms=50, max_wait_ms=150)
 """The backoff after all coordinators have been tried without success.
@@ -148,8 +148,9 @@ class Registrar:
             )
         if 0 < registered.cluster_epoch < ours.cluster_epoch:
             raise OlderEpochError(
-                f"the coordinator at {address} is at epoch {registered.cluster_epoch} of the cluster, which "
-                f"was recovered by force and is at epoch {ours.cluster_epoch}"
+                f"the coordinator at {address} has obsolete metadata from cluster epoch "
+                f"{registered.cluster_epoch}: the cluster was recovered by force and is at epoch "
+                f"{ours.cluster_epoch}"
             )
 
     def _log_failure(self, address: str, error: RpcError | StreamkeepError) -> None:

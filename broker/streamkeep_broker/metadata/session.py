@@ -144,7 +144,7 @@ class Session:
         """Whether partition leadership may have moved without this broker knowing.
 
         This is true as soon as the session breaks or the broker is fenced, because the coordinator may then
-        move leadership at once. In contrast, `unconfirmed` becomes true only after the session timeout.
+        move leadership at once. It does not wait for the session timeout, as `Session.unconfirmed` does.
         """
         return not (self.is_open and self._is_proven) or self.fenced or self.unconfirmed
 

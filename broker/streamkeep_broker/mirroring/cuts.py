@@ -64,11 +64,10 @@ class Cutter:
         self._in_progress: dict[PartitionLog, asyncio.Task[None]] = {}
 
     def is_due(self, log: PartitionLog, mirror: PartitionMirror) -> bool:
-        """Return whether a mirror's log has truncations (cuts) to apply before its replica may lead or
-        follow.
+        """Return whether a mirror topic's log must be prepared before its replica may lead or follow.
 
-        This stays true until the latest cut is recorded on disk. It is also true for a new mirror without
-        cuts, until its directory records that the log is a mirror.
+        It must if the cluster metadata requires a truncation (a *cut*) that is not yet recorded on disk as
+        done. It also must if the log's directory has not yet been marked as belonging to a mirror.
         """
         if log in self._in_progress:
             return True
@@ -121,11 +120,12 @@ class Cutter:
 
 
 async def apply_cut(logs: LogManager, log: PartitionLog, cut: MirrorCut) -> None:
-    """Truncate a mirror's log to the offset in `cut`, an order from the cluster metadata.
+    """Truncate a mirror's log to the offset in `cut`, as the cluster metadata requires.
 
-    The log must have no records from the cut's leader epoch or later. If compaction has removed older records
-    in favour of those being truncated, the whole log is emptied, and the mirror link copies the partition
-    again. A cut of kind CUT_RESTART always empties the log. Raises the errors of `LogManager.truncate`.
+    Call this only while the log has no records from the cut's leader epoch or later. If compaction has
+    removed older records in favour of those being truncated, the whole log is emptied, and the partition is
+    copied from its source cluster again. A cut of kind CUT_RESTART always empties the log. Raises the errors
+    of `LogManager.truncate`.
     """
     if log.log_end_offset == cut.offset and (cut.kind != CUT_RESTART or not log.size_bytes):
         return

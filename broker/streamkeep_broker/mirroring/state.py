@@ -13,27 +13,35 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, MirrorCut, MirrorProm
 
 
 class ReadOnly(NamedTuple):
-    """Tells the leader of a partition that accepts no new batches which retries it may acknowledge."""
+    """What the leader of a read-only partition needs to know to answer produce requests.
+
+    It rejects new batches, but still acknowledges a retry of a batch that it stored while it was writable.
+    """
 
     record: MirrorRecord
     local_offsets: range
-    """The offsets of the batches that this cluster's own producers wrote."""
+    """The offsets that this cluster's own producers wrote before the partition became read-only."""
 
 
 class PartitionMirror(NamedTuple):
     """One partition's mirroring state, taken from its topic's metadata (`record`).
 
-    `cuts` are the truncations that were ordered for the partition, oldest first. `promotion` tells where the
-    partition last changed from a mirror to a writable partition.
+    `cuts` are the truncations that every replica must apply, for example because of a failover, oldest first.
+    `promotion` tells where the partition last changed from a mirror to a writable partition.
     """
 
     record: MirrorRecord
     cuts: list[MirrorCut]
     promotion: MirrorPromotion | None
     skipped_offsets: range
-    """The offsets between the records that the latest failover kept and those written after it."""
+    """The offsets that the latest failover to this cluster left without records.
+
+    They lie between the last record that was kept from the source cluster and the first one written here.
+    """
     demotion_epoch: int
-    """The leader epoch in which the partition changed from frozen to a mirror; 0 if it did not."""
+    """The leader epoch in which the partition became a mirror after being closed to writes; 0 if it did
+    not.
+    """
 
     @property
     def is_mirror(self) -> bool:
@@ -49,8 +57,9 @@ class PartitionMirror(NamedTuple):
     def first_local_offset(self, epoch_end: Callable[[int], EpochEnd]) -> int:
         """Return the offset from which the log holds the batches of this cluster's own producers.
 
-        `epoch_end` looks up a leader epoch in the log. The answer is exact as long as the log knows an epoch
-        from before the promotion. Once retention has removed them all, the offset in the metadata is used.
+        That is where the partition last changed from a mirror to a writable partition. `epoch_end` looks up a
+        leader epoch in the log, which gives the exact offset. If retention has removed all epochs from before
+        the change, the offset that the cluster metadata recorded for the change is used.
         """
         if self.promotion is None:
             return 0
@@ -58,7 +67,11 @@ class PartitionMirror(NamedTuple):
         return copied.end_offset if copied.epoch else min(self.promotion.offset, copied.end_offset)
 
     def read_only(self, epoch_end: Callable[[int], EpochEnd], log_end_offset: int) -> ReadOnly | None:
-        """Return the limits on a new leader of the partition, or None if the topic is writable."""
+        """Return None if the topic is writable, and otherwise what a new leader needs to know to reject
+        writes.
+
+        The result includes the offsets that local producers wrote, whose retries are still acknowledged.
+        """
         if self.is_frozen:
             return ReadOnly(self.record, range(log_end_offset))
         if not self.is_mirror:

@@ -21,7 +21,7 @@ CALL_TIMEOUT_S = 1.5
 """A coordinator that takes longer to respond is assumed to be no longer active."""
 
 RETRY = RetryPolicy(first_wait_ms=50, max_wait_ms=500)
-"""The backoff between failed calls. Retries never stop, so the budget is ignored."""
+"""The backoff between failed calls to the coordinator. The calls are retried without a time limit."""
 
 MAX_PARTITIONS_PER_CALL = 1_000
 """The most partitions in one call to the coordinator. The remaining ones are sent in the next call."""

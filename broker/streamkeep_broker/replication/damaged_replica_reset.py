@@ -61,7 +61,10 @@ class DamagedReplicaReset:
         task.add_done_callback(partial(self._ended, key))
 
     async def stop(self) -> None:
-        """Cancel the resets of damaged logs that are in progress. The broker's next start deals with them."""
+        """Cancel any work in progress to empty a damaged log so that it can be replicated again.
+
+        The broker deals with such a log when it next starts.
+        """
         for task in list(self._in_progress.values()):
             await cancel_and_wait(task)
 

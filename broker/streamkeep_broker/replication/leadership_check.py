@@ -3,9 +3,9 @@
 A leader that is paused or cut off can be replaced without noticing. It can no longer acknowledge writes, but
 it could answer reads from stale state. To rule that out, it obtains one of two proofs after the read arrives.
 
-First, every replica that could have become leader may answer a probe (`Leadership.probe`), which needs no
-coordinator. Second, the coordinators may report their latest metadata index, and the leader epoch be
-unchanged at that index. That needs no follower, so it works while replicas are down.
+- Every replica that could have become leader answers a probe (`Leadership.probe`). This needs no coordinator.
+- The coordinators report their latest metadata index, and the metadata at that index has the same leader
+  epoch. This needs no follower, so it works while replicas are down.
 """
 
 from __future__ import annotations

@@ -19,8 +19,8 @@ from streamkeep_common.tasks import AutoResetEvent
 LEAVE_TIMEOUT_S = 0.5
 """How long a stopping broker waits for the coordinator to move its leadership.
 
-That normally takes milliseconds, during which this broker keeps serving. The timeout matters if no
-coordinator is active, when writes stall whatever this broker does.
+That normally takes milliseconds, during which this broker keeps serving. The timeout is reached only if no
+coordinator answers, and then waiting longer would not keep writes from stalling.
 """
 
 MOVED_TIMEOUT_S = 0.1

@@ -93,10 +93,10 @@ class Readers:
 class Partition:
     """A partition's replica on this broker. It rejects requests until cluster metadata gives it a role.
 
-    Other components assign callbacks to its attributes. `on_moved` is called after a flush or a retention
-    pass, `on_isr_due` when a follower is ready to join the ISR, and `on_damaged` when the log is found
-    corrupt. Each callback in `on_leadership` is called when the replica starts or stops leading, or enters a
-    new epoch as leader.
+    Other components assign callbacks to its attributes. `on_moved` is called when a flush or retention may
+    have advanced the log's offsets, `on_isr_due` when a follower is ready to join the ISR, and `on_damaged`
+    when the log is found corrupt. Each callback in `on_leadership` is called when the replica starts or stops
+    leading, or enters a new epoch as leader.
     """
 
     def __init__(
@@ -336,10 +336,12 @@ class Partition:
             leadership.append(batch, payload, pending, is_own=is_own, converted=converted)
 
     def check_clients_may_write(self) -> None:
-        """Raise InternalTopicError or ReadOnlyTopicError if only brokers or a mirror link may write.
+        """Raise InternalTopicError for an internal topic, or ReadOnlyTopicError for a mirror of another
+        cluster.
 
-        A frozen (read-only) partition passes this check, also after it has become a mirror, because its
-        leader still answers retries of batches that it stored earlier.
+        A partition that clients could write to before it became read-only passes this check, even if it is
+        now a mirror. Its leader rejects new batches later, but still acknowledges retries of those it has
+        stored.
         """
         if self.is_internal:
             raise InternalTopicError(f"clients cannot write to {self.name}")
@@ -411,7 +413,8 @@ class Partition:
     def learn(self, *, high_watermark: int, log_start_offset: int) -> None:
         """Adopt the high watermark and log start offset that the leader sent to this follower.
 
-        The local high watermark advances only as far as this replica has acknowledged records.
+        The local high watermark advances only over records that this replica has itself stored as durably as
+        the topic requires.
         """
         assert not self.leads, "only followers receive a leader's watermark"
         self._leaders_watermark = max(self._leaders_watermark, high_watermark)

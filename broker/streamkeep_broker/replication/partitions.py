@@ -285,9 +285,9 @@ class Partitions:
     def _assign(self, partition: Partition, image: PartitionImage) -> None:
         """Make the replica a leader or a follower, as the partition's metadata says.
 
-        A damaged replica may be kept from either role. If other replicas have its data, its log is emptied so
-        that it can be replicated again. A mirror's replica takes neither role until it has applied the
-        truncations that the metadata orders.
+        There are two exceptions. A damaged replica may have to wait, and if other replicas have its data, its
+        log is emptied and replicated again. A mirror topic's replica waits until it has applied the
+        truncations that the metadata requires, for example after a failover.
         """
         hint = leader_hint(self._image, image)
         self._reports.image_changed(partition, image)
@@ -377,8 +377,10 @@ class Partitions:
     # --- damaged replicas ---
 
     def reports_accepted(self) -> None:
-        """Let elected replicas whose logs were lost start leading, now that the coordinator has been told of
-        the loss.
+        """Handle the coordinator's acceptance of this broker's reports that some of its replicas lost their
+        data.
+
+        Such a replica may not lead before then. If the metadata still names it as leader, it can now start.
         """
         withheld, self._withheld = self._withheld, {}
         for key in withheld:
@@ -405,7 +407,7 @@ class Partitions:
                 partition.storage_failed(StorageFailedError(f"{partition.name}: {directory.reason}"))
 
     def storage_recovered(self) -> None:
-        """Retry the replicas that could not be hosted, because a directory has recovered."""
+        """Try again to open the replicas that failed to open, now that a log directory is usable again."""
         for key in list(self._failed):
             self._rehost(key)
 

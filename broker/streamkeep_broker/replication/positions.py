@@ -34,18 +34,20 @@ def _check_last_read(log: PartitionLog, offset: int, last_read_epoch: int, leade
     name = log.name
     if last_read_epoch > leader_epoch:
         raise UnknownLeaderEpochError(
-            f"{name} is at leader epoch {leader_epoch}, but the consumer has seen {last_read_epoch}"
+            f"{name} is at leader epoch {leader_epoch}, but the consumer has seen the newer epoch "
+            f"{last_read_epoch}; refresh the metadata and try again"
         )
     epoch, end_offset = log.epoch_end(last_read_epoch)
     if end_offset < offset:
         raise OffsetOutOfRangeError(
-            f"{name} was cut at offset {end_offset}: records of leader epoch {last_read_epoch} "
-            f"from there to {offset - 1} were lost and may have been overwritten"
+            f"the log of {name} was cut at offset {end_offset}: records of leader epoch "
+            f"{last_read_epoch} from there to {offset - 1} were lost and may have been overwritten; "
+            f"seek to {end_offset} to read on from the truncation"
         )
     if 0 < epoch < last_read_epoch:
         raise OffsetOutOfRangeError(
-            f"{name} has no records of leader epoch {last_read_epoch}: that epoch's records before offset "
-            f"{offset} were lost and overwritten"
+            f"{name} has no records of leader epoch {last_read_epoch}: those that the consumer read "
+            f"before offset {offset} were lost and overwritten; seek to a valid offset"
         )
 
 

@@ -1,9 +1,11 @@
 """Tracks what is wrong with one replica, and what it must not do as a result. Pure.
 
-A replica is in trouble while its data is corrupt or lost. It is also in trouble while its partition has no
-leader and it is neither in sync nor eligible, because it may have the longest remaining log. What it may do
-depends on the coordinator's response to its reports, and on whether it is *electable*, which means in the
-ISR or among the eligible leader replicas (ELR):
+A replica is *in trouble* while it has something to report to the coordinator. Usually the report says that
+its data is corrupt or lost. A healthy replica reports too if its partition has no leader and it is neither in
+sync nor eligible: the coordinator needs its log end offset to find the longest remaining log.
+
+What a damaged replica may do depends on the coordinator's response, and on whether the replica is
+*electable*, which means in the ISR or among the eligible leader replicas (ELR):
 
 - A corrupt replica that is electable is reported, and leads or follows as the cluster metadata says.
 - A replica whose files are lost may follow, but does not lead until the coordinator has accepted its report.
@@ -97,11 +99,13 @@ class ReplicaTrouble:
         return self.damage is not Damage.NONE and self._reported_in == _NEVER
 
     def is_reported(self, session: int, partition_epoch: int) -> bool:
-        """Return whether the coordinator already knows this replica's state, so that no report is needed.
+        """Return whether the coordinator already has an up-to-date report of this replica's damage or log
+        end.
 
         A report is normally repeated for each new coordinator session and partition epoch. The repeats stop
-        once the coordinator has allowed the damaged log to be discarded. They resume if an election needs the
-        replica's log end offset, or has put the replica back into the ISR or the eligible leader replicas.
+        once the coordinator has allowed a damaged replica to discard its log. They resume if an election
+        needs the replica's log end offset, or has put the replica back into the ISR or the eligible leader
+        replicas.
         """
         if self._is_reset_allowed and not self.log_end_is_needed and not self._is_member:
             return True
@@ -116,14 +120,19 @@ class ReplicaTrouble:
         self.damage = damage
 
     def repaired(self) -> None:
-        """Mark the replica as undamaged, because its log was emptied or it now leads as the only copy."""
+        """Mark the replica as undamaged.
+
+        Either its log was emptied to be replicated again, or it lost data but now leads with no better copy
+        left, so that its log defines the partition.
+        """
         self.damage, self._is_reset_allowed = Damage.NONE, False
 
     def image_changed(self, image: PartitionImage, broker_id: int) -> None:
         """Update the replica's role and its ISR and ELR membership from new partition metadata.
 
-        Once the coordinator has allowed the damaged log to be discarded, metadata from before the damage
-        report may still arrive. Such metadata is not trusted if it names this replica as leader.
+        A damaged replica reports its damage to the coordinator, which may allow it to discard its log.
+        Metadata from before that report can still arrive afterwards, and is not trusted if it names this
+        replica as leader.
         """
         members = (*image.isr, *image.elr)
         is_outdated = self._is_reset_allowed and image.partition_epoch <= self._reported_in[1]
@@ -148,10 +157,10 @@ class ReplicaTrouble:
             self._forget_loss()
 
     def _forget_loss(self) -> None:
-        """Stop treating the replica's data as lost once it leads as the only in-sync or eligible replica.
+        """Clear the replica's "data lost" status if the replica leads and no other is in sync or eligible.
 
-        No other replica is known to have more data then, so its log defines the partition. This applies only
-        after the coordinator has accepted a report of the loss, and never to a corrupt log.
+        In that case no other replica is known to have more data, so this log defines the partition. The
+        coordinator must already have been told of the loss. A corrupt log keeps its status.
         """
         if self.damage is Damage.LOST and self._leads_alone and self._reported_in != _NEVER:
             self.repaired()

@@ -97,7 +97,10 @@ class ReplicaReports:
             self._drop_if_over(partition)
 
     def image_changed(self, partition: Partition, image: PartitionImage) -> None:
-        """Check new partition metadata for whether the replica must be reported to the coordinator."""
+        """Check whether new partition metadata requires a report to the coordinator about this replica.
+
+        A report says that the replica is damaged, or gives its log end offset for a leader election.
+        """
         if must_report_log_end(image, self._broker_id):
             self._troubles.setdefault(partition, ReplicaTrouble())
         if partition in self._troubles:
@@ -191,7 +194,9 @@ class ReplicaReports:
         self._troubles[partition] = trouble
         if outcome.error.code != errors_pb2.NONE:
             _logger.info(
-                "the coordinator rejected the report on %s: %s", partition.name, from_proto(outcome.error)
+                "the coordinator rejected this broker's report of damage or log end offset for %s: %s",
+                partition.name,
+                from_proto(outcome.error),
             )
             return False
         trouble.report_accepted(

@@ -114,7 +114,9 @@ class StreamBudget:
         return False
 
     def charge(self, amount: int) -> None:
-        """Charge the bytes of a request that awaits its response."""
+        """Count `amount` bytes against this stream's and the broker's memory limits, until they are
+        released.
+        """
         self.used_bytes += amount
         self._broker.add(amount)
 

@@ -227,7 +227,9 @@ class FetchStream:
 
     def _start(self, start: FetchStart) -> None:
         if start.credit_bytes < 0 or start.offset < 0:
-            raise InvalidRequestError("offset and credit must not be negative")
+            raise InvalidRequestError(
+                "offset and credit must not be negative (credit_bytes is how much the broker may send)"
+            )
         try:
             check_isolation(start.isolation)
             if self._caller is not None and (refusal := self._caller.check_topic_id(READ, start.topic_id)):
@@ -312,10 +314,11 @@ class FetchStream:
         self._sent_at = self._service.clock.monotonic()
 
     async def _send_endings(self) -> None:
-        """Tell the client which subscriptions have ended, in a message of its own.
+        """Tell the client, in a separate message, which of its partitions this stream has stopped fetching.
 
-        Unlike data responses, this message is not serialized in advance. It may name another broker, whose
-        address depends on the listener that the client uses.
+        The reason may include the address of a partition's new leader, which must be rewritten for the
+        client's listener. The message is therefore sent as an object, unlike data responses, which are sent
+        as bytes.
         """
         endings, self._endings, self._is_slow = self._endings, [], False
         await self._sender.send(FetchResponse(partitions=endings))

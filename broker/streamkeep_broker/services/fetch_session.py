@@ -63,7 +63,9 @@ class FetchSession(SubscriptionQueue[Subscription[S]]):
         This is ignored if the subscription has ended, which the client may not know.
         """
         if amount < 0:
-            raise InvalidRequestError("credit must not be negative")
+            raise InvalidRequestError(
+                "credit must not be negative (it is the number of further bytes that the broker may send)"
+            )
         subscription = self.get(subscription_id)
         if subscription is not None:
             subscription.credit_bytes += amount

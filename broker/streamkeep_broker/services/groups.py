@@ -1,6 +1,7 @@
-"""GroupService: member sessions, offsets and group administration, as a thin layer over the group host.
+"""GroupService: the RPCs for member sessions, offsets and group administration.
 
-A response waits until the state that it reflects is replicated and this broker is confirmed as the host.
+They are a thin layer over the group coordinator (`GroupHost`). A response waits until the state that it
+reflects is replicated, and this broker is confirmed to still coordinate the group.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ class GroupsService:
         )
 
     def close(self, error: ShuttingDownError) -> None:
-        """End all member sessions at shutdown, so that the members look for their next host."""
+        """End all member sessions at shutdown, so that the members look for their group's new coordinator."""
         self._closing = error
         for session in self._sessions:
             session.end(error)

@@ -78,7 +78,7 @@ class Hosts:
         self._assemble_services(access, leadership_check)
 
     def _assemble_services(self, access: AccessControl, leadership_check: LeadershipCheck) -> None:
-        """Create the services through which clients and other brokers reach the two hosts."""
+        """Create the RPC services of this broker's group coordinator and transaction coordinator."""
         self.group_service = GroupsService(self.groups, access.throttling)
         self.transaction_requests = TransactionsService(
             self.transactions,
@@ -104,11 +104,11 @@ class Hosts:
         ]
 
     def image_changed(self, image: ClusterImage) -> None:
-        """Pass new metadata to the group and transaction hosts.
+        """Pass new metadata to this broker's group coordinator and transaction coordinator.
 
-        Call this after the broker's partitions have applied the metadata. Each host starts only once the
-        cluster's feature level supports it. Before then, a topic that has the name of the host's internal
-        topic is an ordinary user topic.
+        Call this after the broker's partitions have applied the metadata. Each of the two starts only once
+        the cluster's feature level supports it. Before then, a topic with the name of its internal topic is
+        an ordinary user topic.
         """
         self._peers.image_changed(image)
         self.groups.image_changed(image)
@@ -118,12 +118,15 @@ class Hosts:
             self._offsets_topic.start()
 
     async def stop_groups(self) -> None:
-        """Stop writing to `__consumer_offsets`. Member sessions end when their service is closed."""
+        """Stop writing to `__consumer_offsets`, and stop the work queues.
+
+        This does not disconnect the groups' members; `GroupsService.close` does that.
+        """
         await self._offsets_topic.stop()
         self.groups.stop_queues()
 
     async def stop_transactions(self) -> None:
-        """Stop hosting transactions and calling other brokers."""
+        """Stop acting as a transaction coordinator, and close the connections to other brokers."""
         await self._transactions_topic.stop()
         self.transactions.resign_all()
         await self._peers.close()

@@ -95,9 +95,10 @@ class LagMonitor:
 
 
 def _request(partitions: Sequence[Partition]) -> ListOffsetsRequest:
-    """Build the ListOffsets request.
+    """Build a ListOffsets request for the start and end offsets of the partitions.
 
-    It has no isolation level, so that end offsets exclude trailing transaction markers.
+    The isolation level is left unset. Leaders then return an end offset that excludes any transaction markers
+    at the end of the log, so those do not count as lag.
     """
     return ListOffsetsRequest(
         partitions=[

@@ -13,7 +13,10 @@ SAMPLES = 100
 """The number of load samples from which overload is judged. They cover ten seconds."""
 
 MAX_WEIGHT = 10
-"""The most times that one load sample is counted. A late sample also stands in for those that were missed."""
+"""The most copies of one event loop lag measurement that are added to the load statistics.
+
+A measurement is added once for each sampling interval that it covers, because a stalled loop takes none.
+"""
 
 LATE_S = 0.1
 """An event loop lag of this much or more counts as a sign of overload."""

@@ -54,8 +54,10 @@ TURN_S = 0.005
 """How long a stream validates and appends frames before it lets other tasks run."""
 
 MAX_SKIP = 1 << 32
-"""The most offsets that one message from a mirror link may skip. The empty batches that fill them take 3
-MiB.
+"""The most offsets by which one message may advance a mirror's log without supplying records for them.
+
+A mirror keeps its source's offsets, so it must skip those that have no records to copy. A log cannot have
+gaps, so empty batches fill them, and this many offsets take 3 MiB.
 """
 
 MirrorServerStream = ServerStream[MirrorAppendRequest, MirrorAppendResponse]
@@ -83,11 +85,15 @@ class MirrorAppendService(StreamService):
         self.clock = clock
         self.access = access
         self.writers: dict[Partition, Subscription] = {}
-        """The current subscription of each partition that has one."""
+        """For each mirror partition, the one session through which a mirror link may currently write to
+        it.
+        """
         self.restorable_at_s: dict[Partition, float] = {}
-        """For each mirror partition that this broker leads, when its link requested the latest stored restore
-        point, by the monotonic clock. It is minus infinity until the link reports that time, because the link
-        may have been down for long before this broker became the leader.
+        """For each mirror partition that this broker leads, the monotonic time of its latest restore point.
+
+        A restore point is a consistent state of the source cluster to which a failover can return. The value
+        is minus infinity until the process that copies the partition reports it, so that an unknown lag does
+        not look like a small one.
         """
         partitions.on_leadership.append(self._leadership_changed)
 
@@ -342,7 +348,8 @@ def _store(subscription: Subscription, push: MirrorPush, frames: bytes, *, now_m
     """Apply one message (push) from a mirror link to its partition, and return the bytes appended.
 
     `frames` are the message's batches, already validated and given the local leader epoch. The message may
-    also abort open transactions, skip offsets, and advance the log start offset and the compaction limit.
+    also abort open transactions, skip offsets, advance the log start offset, and raise the offset up to which
+    the log may be compacted.
     """
     partition, leadership = subscription.partition, subscription.leadership
     log, leader_epoch = partition.log, leadership.leader_epoch
@@ -353,7 +360,9 @@ def _store(subscription: Subscription, push: MirrorPush, frames: bytes, *, now_m
             advice="Subscribe again to learn the log end.",
         )
     if push.skip_to_offset - log.log_end_offset > MAX_SKIP:
-        raise InvalidRequestError(f"one push may skip at most {MAX_SKIP} offsets")
+        raise InvalidRequestError(
+            f"one message from a mirror link may skip at most {MAX_SKIP} offsets beyond the log end offset"
+        )
     leadership.append_frames(frames)
     if push.abort_open_transactions:
         _check_may_abort(partition, push)
@@ -385,5 +394,6 @@ def _check_may_abort(partition: Partition, push: MirrorPush) -> None:
     fits = not markers or log.log_end_offset + markers <= push.skip_to_offset
     if partition.mirror.record.state != TOPIC_PROMOTING and not fits:
         raise InvalidRequestError(
-            f"the {markers} abort markers for mirror {log.name} do not fit into the skipped offsets"
+            f"cannot abort the open transactions of mirror {log.name}: their {markers} abort markers "
+            "need one offset each, but skip_to_offset leaves fewer unused"
         )

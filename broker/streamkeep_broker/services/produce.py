@@ -50,20 +50,24 @@ A batch that decompresses to the limit takes about 200 ms. The pause lets acknow
 several event loop iterations.
 """
 QUICK_S = 0.002
-"""A compressed or large batch counts as quick to append if it took less than this.
+"""The time within which a compressed or large batch must be appended to count as quick.
 
-The limit is low because a hundred streams may each append one in the same event loop iteration.
+A producer whose appends are consistently quick does not queue behind other producers' slow ones. The limit is
+low because a hundred producers may each append a batch in the same event loop iteration.
 """
 QUICK_APPENDS = 10
-"""After this many quick appends in a row, a stream no longer waits behind other streams' slow appends.
+"""How many appends in a row must take less than `QUICK_S` for a produce stream to count as fast.
 
-It does so again after its own next slow append.
+A fast stream's compressed or large batches do not queue behind those of other streams. One slower append
+resets the count.
 """
 MANY_RECORDS = 20_000
 """A batch with more records than this may be slow to validate, like any compressed batch."""
 STUCK_S = 1.0
-"""A stream at its limit of unanswered batches reads another request anyway after this long without
-a result.
+"""How long the broker stops reading a producer's requests if too many of its batches are unanswered.
+
+If none is answered in this time, one more request is read anyway, so that a stuck partition does not block
+the producer's other partitions.
 """
 
 T = TypeVar("T")
@@ -71,7 +75,7 @@ ProduceServerStream = ServerStream[ProduceRequest, ProduceResponse]
 
 
 class Observer(Protocol):
-    """The produce service's metrics."""
+    """Receives the produce service's events, to count them in the broker's metrics."""
 
     def produced(self, batches: int, size_bytes: int) -> None: ...
 
@@ -168,7 +172,8 @@ class ProduceService(StreamService):
 class ProduceWindow:
     """Holds back one client's produce requests while too many of its batches are unanswered.
 
-    The limit is that of a `DelayWindow`, so it only takes effect while replication is falling behind.
+    The limit shrinks while responses are late and grows again when they are on time. It therefore only takes
+    effect while replication is falling behind.
     """
 
     def __init__(self, service: ProduceService) -> None:
@@ -201,10 +206,11 @@ class ProduceWindow:
         self._room.set()
 
     def answered(self, oldest_s: float, newest_s: float) -> None:
-        """Record a response's latency and adjust the limit, given when its oldest and newest batch arrived.
+        """Record a produce response's latency, and use it to adjust how many batches may be unanswered.
 
-        The time of two log flushes is subtracted from the latency first, because that much is normal and does
-        not indicate overload.
+        `oldest_s` and `newest_s` are the arrival times of the first and last batch that the response answers.
+        The adjustment ignores the time of two log flushes, because that much is normal and does not indicate
+        overload.
         """
         service, now_s = self._service, self._service.clock.monotonic()
         service.observer.answered(now_s - oldest_s)

@@ -56,7 +56,11 @@ class ProducersService:
             _logger.info("could not prefetch producer ids: %s", error)
 
     def image_changed(self, image: ClusterImage) -> None:
-        """Discard producer ids that predate the cluster's first mirror topic; see OWN_PRODUCER_IDS."""
+        """Discard this broker's unused producer ids when the cluster gets its first mirror topic.
+
+        The source cluster may have issued the same ids, so new ones come from another range,
+        OWN_PRODUCER_IDS.
+        """
         if self._block.start < OWN_PRODUCER_IDS.start <= image.next_producer_id:
             self._block = range(0)
 

@@ -1,4 +1,4 @@
-"""QueueService: the administration of work queues, as a thin layer over the group host."""
+"""QueueService: the RPCs that administer work queues, as a thin layer over the group coordinator."""
 
 from __future__ import annotations
 

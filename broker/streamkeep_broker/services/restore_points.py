@@ -107,8 +107,8 @@ class RestorePointsService:
     async def take(self, request: TakeRestorePointRequest, _call: CallInfo) -> TakeRestorePointResponse:
         """Take a consistent snapshot of log end offsets and group offsets (a restore point).
 
-        Transaction commits are paused meanwhile. If the pause ends too early and a transaction commits, the
-        attempt is repeated with a longer pause.
+        Transaction commits are paused meanwhile, but only for a fixed time. If that time runs out and a
+        transaction commits before the offsets have been read, the attempt is repeated with a longer pause.
         """
         if any(each not in self._peers.image.topics for each in request.topic_ids):
             await self._update_metadata()
@@ -136,7 +136,10 @@ class RestorePointsService:
 
     async def _update_metadata(self) -> None:
         if not await self._leadership_check.update_metadata():
-            raise NoQuorumError("a restore point needs a quorum of coordinators to confirm the metadata")
+            raise NoQuorumError(
+                "cannot take a restore point (a consistent snapshot of offsets): no quorum of "
+                "coordinators confirmed that this broker's metadata is current; check the coordinators"
+            )
 
     async def hold_commits(self, request: HoldCommitsRequest, _call: CallInfo) -> HoldCommitsResponse:
         if not 1 <= request.hold_ms <= HOLDS_MS[-1]:
@@ -153,7 +156,9 @@ class RestorePointsService:
     async def read_group_positions(
         self, request: TakeRestorePointRequest, _call: CallInfo
     ) -> ReadGroupPositionsResponse:
-        """Return the offsets that the matching groups on this broker have in the requested topics."""
+        """Return the offsets in the requested topics of this broker's groups whose names match
+        `request.groups`.
+        """
         matcher, topic_ids = _group_matcher(request.groups), set(request.topic_ids)
         shards = self._groups.all_shards()
         points = (
@@ -200,10 +205,11 @@ class _Attempt:
         self._topics = _requested_topics(image, request.topic_ids)
 
     async def run(self, hold_ms: int) -> RestorePoint:
-        """Pause transaction commits for up to `hold_ms`, read all offsets, and return them as a restore
-        point.
+        """Return a consistent snapshot (restore point) of the requested topics' log offsets and group
+        offsets.
 
-        Raises RestorePointUnavailableError if a transaction committed before the reads had finished.
+        Transaction commits are paused for up to `hold_ms` while the offsets are read. Raises
+        RestorePointUnavailableError if a transaction committed before the reads had finished.
         """
         starts, stable = await _all(
             [self._list(EARLIEST, READ_COMMITTED), self._list(LATEST, READ_COMMITTED)]

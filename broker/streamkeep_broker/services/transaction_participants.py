@@ -1,5 +1,6 @@
-"""The TransactionService methods of partition leaders and group hosts: pending offsets and transaction
-markers.
+"""The TransactionService RPCs that partition leaders and group coordinators serve.
+
+They store the consumer offsets that a transaction is going to commit, and write transaction markers.
 """
 
 from __future__ import annotations
@@ -106,5 +107,6 @@ class ParticipantsService:
         """
         if self._groups.topics.image.feature_level < TRANSACTIONS_FEATURE_LEVEL:
             raise TransactionHostUnavailableError(
-                f"transactions need feature level {TRANSACTIONS_FEATURE_LEVEL}"
+                f"transactions need feature level {TRANSACTIONS_FEATURE_LEVEL}, which this broker has not "
+                "seen the cluster reach; finish upgrading the cluster and try again"
             )

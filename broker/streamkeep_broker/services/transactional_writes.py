@@ -1,9 +1,11 @@
-"""A partition leader's calls to the brokers that coordinate transactions.
+"""A partition leader's calls to the brokers that coordinate transactions. There are two kinds.
 
 The leader adds a partition to a transaction before it appends that transaction's first batch there (KIP-890),
 so the partition is certain to get a transaction marker. If the marker arrives before the batch is appended,
-the marker's producer epoch fences the batch. The leader also aborts open transactions whose first records
-have been deleted.
+the marker's producer epoch fences the batch.
+
+The leader also asks for an open transaction to be aborted if its first records have been deleted from the
+log, because it could no longer be committed whole.
 """
 
 from __future__ import annotations
@@ -30,9 +32,9 @@ _logger = logging.getLogger(__name__)
 
 
 class TransactionHosts(Protocol):
-    """The brokers that coordinate transactions.
+    """The calls that a partition leader makes to the brokers that coordinate transactions.
 
-    Both methods return, or raise a StreamkeepError, in bounded time.
+    Every call returns, or raises a StreamkeepError, in bounded time.
     """
 
     async def register(
@@ -46,8 +48,9 @@ class TransactionHosts(Protocol):
         ...
 
     async def abort_overtaken(self, producer_id: int, producer_epoch: int, partition_name: str) -> None:
-        """Abort the producer's transaction if it is still open, because its first records in this partition
-        were deleted.
+        """Abort the producer's open transaction, if any, because the log start offset has overtaken it.
+
+        The transaction's first records in this partition have been deleted, so it can no longer commit whole.
         """
         ...
 
@@ -70,7 +73,8 @@ class _HeldBatch(NamedTuple):
 class TransactionalWrites:
     """Appends the transactional batches of one produce stream.
 
-    `in_turn` is the function through which delayed appends are run. It lets other tasks run after a slow one.
+    A batch is delayed until the transaction coordinator has added its partition to the transaction. Its
+    append is then run through `in_turn`, which yields to other tasks if the append was slow.
     """
 
     def __init__(

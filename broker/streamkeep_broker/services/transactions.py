@@ -67,8 +67,8 @@ class TransactionsService:
     async def initialize(self, request: InitTransactionsRequest, call: CallInfo) -> InitTransactionsResponse:
         """Initialize a transactional producer.
 
-        This waits for the markers of the previous producer's transaction, because the new producer may read
-        its output.
+        This waits until the last transaction with the same transactional id has all its markers written. A
+        restarted application may read back what it wrote in that transaction, and must see the outcome.
         """
         transition = partial(machine.initialize, self._owner(request, call))
         record = await self._initialize(request.transactional_id, transition, machine.STORED_EPOCH_LIMIT)

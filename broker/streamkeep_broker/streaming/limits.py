@@ -8,12 +8,16 @@ CLIENT_HEARTBEAT_S = 0.4
 IDLE_AFTER_S = 2.0
 SLOW_HEARTBEAT_S = 2.0
 """The heartbeat interval of a fetch stream that has been idle for IDLE_AFTER_S, if its client allows it.
-The client still notices a hung broker before the default session timeout of 3 s moves its partitions."""
+
+It is below the default broker session timeout of 3 s, so a client notices a hung broker by the time the
+cluster elects new leaders for that broker's partitions.
+"""
 
 UNREAD_ANSWERS_S = 60.0
-"""A client that reads no responses for this long is no longer served, and its queued requests are freed.
+"""How long a client may leave its responses unread before the broker fails its stream.
 
-Its stream still holds one response, and ends when the client resumes reading or disconnects.
+The client's queued requests are freed at once. The error waits behind the one response that is being sent, so
+the stream only closes when the client reads that response or disconnects.
 """
 
 MAX_PARTITIONS_PER_REQUEST = 10_000
@@ -23,7 +27,10 @@ STARTS_AT_ONCE = 20
 """The number of subscriptions started before yielding, since each may first have to create a log."""
 
 SLICES_AT_ONCE = 50
-"""The number of partitions read before yielding, since cached reads never yield by themselves."""
+"""How many log reads (slices) a stream makes before it yields to the event loop.
+
+A read that is served from memory never yields by itself.
+"""
 
 RESULT_BYTES = 512
 """The overhead that each unanswered batch adds to the in-flight byte count.

@@ -27,7 +27,7 @@ class ResponseSender(Generic[R]):
         self._timeout = RunningTimeout(UNREAD_ANSWERS_S)
 
     async def run(self, reading: Coroutine[Any, Any, None], writing: Coroutine[Any, Any, None]) -> None:
-        """Run the stream's reading and writing coroutines like `run_halves`.
+        """Run the coroutine that reads the stream's requests concurrently with the one that writes responses.
 
         Raises RpcError if a call of `send` has to wait for the client for `UNREAD_ANSWERS_S`.
         """

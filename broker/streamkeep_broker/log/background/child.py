@@ -52,7 +52,10 @@ class Pace:
 
 
 def results_of(task: dict[str, Any], pace: Pace) -> Iterator[dict[str, Any]]:
-    """Yield the task's results, followed by a message that reports success or failure."""
+    """Run a compaction, checksum or hashing task, and yield the messages to send to the parent process.
+
+    These are the task's results, and then its success or failure. `pace` limits the rate of its disk I/O.
+    """
     pace.rate_bytes = task.get("rate_bytes", pace.rate_bytes)
     try:
         for result in carry_out(RealDisk(), task, pace=pace):

@@ -216,7 +216,7 @@ class Cleaner:
                     raise WorkEndedError("the log's segments or cleanup_policy changed during compaction")
                 if DAMAGED in result:
                     log.owner.log_damaged(result[DAMAGED])
-                    raise StorageFailedError(f"{log.path}: {result[DAMAGED]}")
+                    raise StorageFailedError(f"compaction found damage in {log.path}: {result[DAMAGED]}")
                 cleaned = CleanedSegment(**result)
                 count = len(cleaned.base_offsets)
                 log.cleaning.may_have_tombstones |= cleaned.has_tombstones

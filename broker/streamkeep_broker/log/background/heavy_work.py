@@ -2,7 +2,8 @@
 
 A broker starts a child process for each task, because even one busy thread in its own process delays the
 event loop by 2 to 40 ms. Tests and the simulator use a worker thread instead. `HeavyWork` is the interface of
-both. Tasks and results consist of plain values, and each result is computed on demand.
+both. Tasks and results consist of plain values. A task yields a series of results, and computes the next one
+only when the caller asks for it.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ class WorkOnThread:
     def _check_open(self, _size: int) -> None:
         """Raise WorkEndedError to abort the running task if `close` has been called.
 
-        The task calls this after each read or write, where a child process would apply its rate limit.
+        The task calls this after each read or write.
         """
         if self._is_closed:
             raise WorkEndedError("the broker is shutting down")

@@ -24,7 +24,11 @@ from streamkeep_common.settings import BrokerSettings
 from streamkeep_common.tasks import cancel_and_wait
 
 AT_ONCE_BYTES = 1 << 30
-"""The most bytes that one scrubbing task reads, because compaction may replace the log's files meanwhile."""
+"""The most bytes of segments that one checksum scan (scrubbing task) covers, unless one segment is larger.
+
+A scan's list of files is fixed when it starts, and compaction may replace those files, so scans are kept
+short.
+"""
 
 BEGINS_AFTER_S = 600.0
 """The delay before the first scan, so that it does not compete with startup."""

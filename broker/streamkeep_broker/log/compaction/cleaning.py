@@ -48,8 +48,9 @@ class CleaningTask:
     live_producers: Sequence[int]
     aborted: AbortedRanges = ()
     stamp_ms: int = 0
-    """The time from which `delete_retention_ms` counts for tombstones that this pass is the first to see.
-    `now_ms` is used instead if it is later.
+    """The time at which `delete_retention_ms` starts for tombstones that are compacted for the first time.
+
+    If this value is earlier than the task's current time (the field `now_ms`), the current time is used.
     """
 
     def as_fields(self) -> dict[str, Any]:

@@ -40,14 +40,17 @@ class Extent(NamedTuple):
     """The offset below which compaction, on any replica, may have removed records or used them to supersede
     others.
 
-    Everything below it was committed, except in a mirror, which copies batches that its source compacted.
+    It is normally at or below the high watermark. In a mirror topic it can be higher, because the mirror
+    copies batches that were already compacted in the source cluster.
     """
 
     def merged(self, other: Extent) -> Extent:
         return Extent._make(map(max, self, other))
 
     def with_frame(self, header: FrameHeader) -> Extent:
-        """Return these compaction offsets, advanced past the batch if its header marks it as compacted."""
+        """Return this record of how far the log is compacted, extended to cover the batch if that is
+        compacted.
+        """
         if not header.leader_flags & COMPACTED:
             return self
         dropped_end = header.next_offset if header.leader_flags & TOMBSTONES_DROPPED else 0

@@ -68,10 +68,11 @@ def withdraw_order(disk: Disk, directory: Path) -> None:
 
 
 def finish_replacement(disk: Disk, directory: Path) -> None:
-    """Complete a pending segment replacement, if any. Raises OSError; the next call then completes the work.
+    """Finish swapping compacted segments into the log, if a swap was interrupted.
 
-    A corrupt intent file is dropped. If the replacement had begun, readers and the scrubber will detect the
-    gap.
+    A file in `directory` describes the pending swap. If that file is corrupt, the swap is abandoned, and any
+    records that a half-done swap left missing are detected when the log is read or scanned. Raises OSError;
+    the next call then completes the work.
     """
     order = directory / REPLACE_NAME
     if not disk.exists(order):

@@ -10,8 +10,10 @@ all older records of the key, because every pass starts at the beginning of the 
 Compaction stays below the last stable offset, so every transaction that it sees has ended. Aborted batches
 are emptied, and committed ones become non-transactional. After that, only a follower that copied the original
 batches needs the transaction marker. Markers are therefore kept and dropped like tombstones, and a follower
-that misses one copies the log again. A marker that carries an active producer's sequence forward is kept
-while it is that producer's last batch, or a new replica could learn an outdated sequence from an earlier one.
+that misses one copies the log again.
+
+Some markers also record their producer's next sequence number. Such a marker is kept while it is an active
+producer's last batch. Without it, a new replica would take an outdated sequence number from an older batch.
 """
 
 from __future__ import annotations
@@ -45,19 +47,24 @@ class Rules(NamedTuple):
     now_ms: int
     delete_retention_ms: int
     cleaned_end: int
-    """The offset up to which this replica compacted the log before. Tombstones from there on start their
-    `delete_retention_ms` in this pass, even if the leader has already compacted them.
+    """The offset up to which this replica has compacted the log in earlier passes.
+
+    For tombstones at or above it, `delete_retention_ms` counts from this pass. Any earlier time that the
+    leader's compaction stored in their batch is ignored.
     """
     drop_below: int
-    """Tombstones from this offset on are kept, because a follower has not replicated them yet."""
+    """Only tombstones below this offset may be dropped, because a follower has not replicated the later
+    ones.
+    """
     last_batches: Mapping[int, int]
     """The base offset of each active producer's last batch, by producer id. From that offset on, compaction
     keeps the producer's id and sequence numbers, so that duplicates can still be detected.
     """
     aborted: AbortedBatches
     stamp_ms: int = 0
-    """The time from which `delete_retention_ms` counts for tombstones that this pass is the first to see.
-    `now_ms` is used instead if it is later.
+    """The time at which `delete_retention_ms` starts for tombstones that are compacted for the first time.
+
+    If this value is earlier than the pass's current time (the field `now_ms`), the current time is used.
     """
 
 

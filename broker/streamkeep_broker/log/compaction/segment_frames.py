@@ -18,7 +18,7 @@ SegmentFile = tuple[int, int, int]
 
 
 def file_of(segment: Segment) -> SegmentFile:
-    """Return the segment's base offset, end offset and size, as a tuple to send to a child process."""
+    """Describe a segment's file to a child process, as a tuple of its base offset, end offset and size."""
     return segment.base_offset, segment.next_offset, segment.size
 
 

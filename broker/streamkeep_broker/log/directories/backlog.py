@@ -16,7 +16,10 @@ L = TypeVar("L")
 DUE_BYTES: Final = 4 * MIB
 """The amount of unflushed data that triggers a flush."""
 DEEP_BYTES: Final = 32 * MIB
-"""The backlog at which acknowledgements start to wait for the disk: 0.3 s of work at 100 MB/s."""
+"""The amount of unflushed data on a disk at which acknowledgements start to wait for flushes.
+
+Writing this much takes 0.3 s at 100 MB/s.
+"""
 
 
 class Backlog(Generic[L]):
@@ -37,8 +40,8 @@ class Backlog(Generic[L]):
     def add(self, log: L, size: int) -> list[L]:
         """Record an append of `size` bytes to the log, and return the logs that should be flushed now.
 
-        No log is returned until `DUE_BYTES` have accumulated since the last request. While the backlog is so
-        large that producers must wait for flushes, every append triggers one.
+        The list is empty until `DUE_BYTES` have been appended since this method last returned any logs. While
+        the disk has so much unflushed data that producers must wait, every call returns logs to flush.
         """
         self._unflushed[log] = self._unflushed.get(log, 0) + size
         self._size_bytes += size

@@ -87,7 +87,9 @@ class LogDirectory:
         return self.state != before
 
     def wrote(self, size: int) -> bool:
-        """Subtract `size` appended bytes from the free space, and return whether the state changed."""
+        """Subtract `size` appended bytes from the free space, and return whether that made the directory
+        full.
+        """
         self._free_now -= size
         if self._full or self._free_now >= self.min_free_bytes:
             return False

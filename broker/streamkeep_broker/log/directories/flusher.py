@@ -35,8 +35,9 @@ RETRY_S = 0.1
 """The delay before retrying a flush that ran out of file descriptors."""
 
 REMEMBERED_S = 10.0
-"""A slow flush raises the estimate `Flusher.delay_s` for three times its duration, but at most for this
-long.
+"""The longest time for which one slow flush determines `Flusher.delay_s`, the expected duration of a flush.
+
+Within this limit, a flush that took t seconds is remembered for 3t seconds.
 """
 
 MAX_SINGLE_SYNCS = 4
@@ -52,9 +53,15 @@ class Flush(NamedTuple):
     files: Sequence[DiskFile]
     directories: Sequence[Path]
     whole_file_system: bool = False
-    """Sync the whole file system, because syncing individual files could miss write errors."""
+    """Whether to sync the whole file system instead of each file.
+
+    This is needed if a file was closed with unsynced writes, because syncing it after reopening it could miss
+    a write error.
+    """
     unread: Sequence[Unread] = ()
-    """The ranges to evict from the page cache after the flush."""
+    """The file ranges that nobody is expected to read, which are evicted from the page cache after the
+    flush.
+    """
 
     def carry_out(self, disk: Disk, file_system: FileSystem) -> None:
         """Sync the files individually if there are few, and otherwise the whole file system. Blocking.
@@ -114,7 +121,7 @@ class FlushTarget(Protocol):
 
     @property
     def unread(self) -> Sequence[Unread]:
-        """The ranges to evict from the page cache once they are on disk."""
+        """The file ranges that nobody is expected to read, to evict from the page cache after the flush."""
         ...
 
 
@@ -189,9 +196,9 @@ class Flusher:
         self._stall_s = stall_ms / 1000
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[FlushedLog, bool] = {}
-        """The logs that are waiting for a flush.
+        """The logs that are waiting for a flush, each with whether it has low priority.
 
-        True marks a low-priority log, which lets the others go first once.
+        A low-priority log is left out of a flush that has other logs, and then gets normal priority.
         """
         self._forgotten: dict[FlushedLog, Callable[[], None]] = {}
         self._new_names: dict[Path, None] = {}
@@ -230,7 +237,11 @@ class Flusher:
             self._arm()
 
     def wrote_behind(self, log: FlushedLog, size: int) -> None:
-        """Record an append to a log with durability `os`, and flush once enough data has accumulated."""
+        """Count an append that is acknowledged without a flush (the topic setting `durability=os`).
+
+        Once enough such data has accumulated, a background flush starts, so that the disk does not fall far
+        behind.
+        """
         for each in self.backlog.add(log, size):
             self.request(each, unhurried=True)
 

@@ -68,7 +68,7 @@ class Claim:
     is_new: bool
     was_stopped_cleanly: bool
     same_boot: bool
-    """Whether the machine has not rebooted since all logs were last opened (see `note_opened`).
+    """Whether the machine has been up without a reboot since a broker last opened all logs in this directory.
 
     If so, everything written since then is in the page cache or on disk.
     """
@@ -231,7 +231,9 @@ def _parse(lines: list[str]) -> Identity:
             cluster_epoch=int(fields.get("cluster_epoch", "0")),
         )
     except KeyError as error:
-        raise BrokenSealError(f"the field {error} is missing") from error
+        raise BrokenSealError(
+            f"the field {error} is missing from the log directory's identity file"
+        ) from error
 
 
 def _write(disk: Disk, path: Path, identity: Identity) -> None:

@@ -53,9 +53,11 @@ class OpenDirectory:
         self.logs_were_opened = False
         """Whether opening was attempted for every log, so that each is in `logs` or in `unopened`."""
         self.start_is_known = claim.was_stopped_cleanly
-        """Whether the coordinators know if the broker's previous shutdown was clean.
+        """Whether the broker's previous run needs no crash report: it ended cleanly, or the coordinators were
+        told.
 
-        Until then, marking the directory clean would hide a crash.
+        While this is false, a shutdown must not mark the directory as clean, because that would hide the
+        crash.
         """
         self.spare_descriptors: Callable[[], None] = lambda: None
         """A function that closes idle cached files, to free descriptors for checkpoints and
@@ -66,8 +68,9 @@ class OpenDirectory:
         self._checkpoints_on_disk: dict[str, Checkpoint] | None = None
         self._renamed_before = 0
         self.checkpointed: dict[str, Checkpoint] = {}
-        """The checkpoint of each log that may have an entry in the checkpoint file on disk, by directory
-        name.
+        """The latest checkpoint written or being written for each log, by the name of the log's directory.
+
+        A log that is not listed here certainly has no entry in the checkpoint file.
         """
         self._leaving: dict[str, bool] = {}
         """The logs that are being removed, by name, and whether their directories have been renamed."""
@@ -122,7 +125,8 @@ class OpenDirectory:
     def request_flush(self, log: PartitionLog, *, unhurried: bool) -> None:
         """Schedule a flush of the log if its durability is `fsync` or it has just rolled a segment.
 
-        Other logs are flushed later, by the periodic `flush_unhurried` or once enough data has accumulated.
+        `unhurried` gives the flush low priority. Other logs are not flushed now, but periodically or once
+        enough data has accumulated.
         """
         is_awaited = log.settings.durability == "fsync"
         if not log.is_suspended and (is_awaited or log.needs_flush):
@@ -199,10 +203,10 @@ class OpenDirectory:
             self.removals.put(partial(self._remove, remove, segment))
 
     def _remove(self, remove: Callable[[Disk, RemovedSegment], None], segment: RemovedSegment) -> None:
-        """Delete an expired segment's files, or postpone that until the next segment is durable.
+        """Delete an expired segment's files if that is safe, and otherwise try again later.
 
-        Until then, recovery may need the files to rebuild producer state. On a full disk they are deleted at
-        once.
+        It is safe once the next segment is durable, because recovery then no longer needs this one to rebuild
+        producer state. On a full disk the files are deleted regardless.
         """
         if segment.is_replaced() or segment.is_taken_over() or self.directory.is_full:
             remove(self._disk, segment)
@@ -213,7 +217,8 @@ class OpenDirectory:
         """Return whether a previous log with this directory name is still being removed.
 
         A new log of that name must wait until the old directory and its checkpoint entry are gone, or it
-        would inherit the old offsets. The volume's `on_change` callback is called at that point.
+        would inherit the old offsets. After this method has returned true, the end of the removal is
+        announced through `Volume.on_change`, so that the caller can try again.
         """
         is_being_removed = name in self._leaving or name in self.logs
         self._removal_is_awaited = self._removal_is_awaited or is_being_removed

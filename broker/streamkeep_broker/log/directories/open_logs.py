@@ -54,8 +54,9 @@ class OpenLogs:
     ) -> RecoveredLog:
         """Recover the log in the directory `path` from its files. Blocking. Raises OSError.
 
-        By default the log is scanned, on the assumption that the machine has not rebooted since it was
-        written.
+        If `clean` is true, the last shutdown was clean, so saved state is loaded instead of scanning the log.
+        `same_boot` says that the machine has not rebooted since the log was last opened, so that no unflushed
+        write can have been lost.
         """
         return recover_log(
             self._disk,

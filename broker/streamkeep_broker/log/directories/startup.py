@@ -125,9 +125,10 @@ class Found(NamedTuple):
 
 
 class Recovered(NamedTuple):
-    """The results of recovery, keyed by partition directory name.
+    """The results of recovering a directory's logs, keyed by partition directory name.
 
-    `refused` has the logs whose recovery ran out of space or file descriptors. They lost no data.
+    `refused` has the error for each log that could not be opened because the operating system had no disk
+    space or file descriptors left. Those logs lost no data.
     """
 
     logs: dict[str, RecoveredLog]
@@ -143,7 +144,9 @@ def list_logs(disk: Disk, path: Path) -> Found:
         elif name.endswith((DAMAGED_SUFFIX, MISPLACED_SUFFIX)):
             why = name.rpartition(".")[2]
             _logger.warning(
-                "%s holds a log that was set aside as %s; inspect it, then remove it", path / name, why
+                "%s holds a log that the broker stopped using because it was %s; inspect it, then remove it",
+                path / name,
+                why,
             )
         elif (parsed := parse_directory_name(name)) is not None:
             found.logs[name] = FoundLog(parsed, found.checkpoints.get(name, BEGINNING))

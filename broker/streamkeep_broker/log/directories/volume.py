@@ -130,7 +130,10 @@ class Removals:
         return len(self._waiting)
 
     def put(self, remove: Callable[[], None]) -> None:
-        """Call `remove` on a worker thread after the delay. It may block and raise OSError."""
+        """Schedule `remove` to run on a worker thread, after the delay that was given to the constructor.
+
+        `remove` may block and may raise OSError.
+        """
         self._waiting.append(_Removal(self._clock.monotonic() + self._delay_s, remove))
 
     async def carry_out(self) -> None:

@@ -23,8 +23,9 @@ class AbortedTransaction(NamedTuple):
     first_offset: int
     marker_offset: int
     stable_offset: int
-    """No transaction that ended after this one began below this offset, so a search of the index can stop
-    here.
+    """A lower bound on the first offset of every transaction that ended later than this one.
+
+    A search for aborted transactions that start below this offset can therefore stop at this entry.
     """
 
 

@@ -57,11 +57,11 @@ def decode_snapshot(data: bytes, offset: int) -> ProducerStates:
     loaded from earlier snapshots.
     """
     if len(data) < _HEADER.size:
-        raise BrokenSnapshotError("it is shorter than its header")
+        raise BrokenSnapshotError("the producer snapshot is shorter than its header")
     magic, found_offset, producers, checksum = _HEADER.unpack_from(data)
     body = memoryview(data)[_HEADER.size :]
     if magic != MAGIC or found_offset != offset:
-        raise BrokenSnapshotError(f"it is not the producer snapshot of offset {offset}")
+        raise BrokenSnapshotError(f"the file is not the producer snapshot of offset {offset}")
     if crc32c(body, crc32c(_SEALED.pack(offset, producers))) != checksum:
         raise BrokenSnapshotError("it does not match its checksum")
     states = ProducerStates()
@@ -78,11 +78,14 @@ def _restore_producer(states: ProducerStates, body: memoryview, position: int) -
         producer_id, epoch, batches = _PRODUCER.unpack_from(body, position)
         position += _PRODUCER.size
         if not 1 <= batches <= REMEMBERED_BATCHES:
-            raise BrokenSnapshotError(f"producer {producer_id} has {batches} batches")
+            raise BrokenSnapshotError(
+                f"the snapshot lists {batches} batches for producer {producer_id}, but must list 1 to "
+                f"{REMEMBERED_BATCHES}"
+            )
         end: int = position + batches * _BATCH.size
         stored = [StoredBatch(*fields) for fields in _BATCH.iter_unpack(body[position:end])]
     except struct.error as error:
-        raise BrokenSnapshotError("it ends in the middle of a producer entry") from error
+        raise BrokenSnapshotError("the producer snapshot ends in the middle of a producer entry") from error
     states.restore(producer_id, ProducerState(epoch, stored))
     return end
 
@@ -107,6 +110,8 @@ def _restore_transactions(transactions: TransactionStates, section: memoryview) 
             transactions.open[producer_id] = OpenTransaction(*fields)
         aborted = map(AbortedTransaction._make, _ABORTED.iter_unpack(section[open_end:]))
     except struct.error as error:
-        raise BrokenSnapshotError("it ends in the middle of a transaction entry") from error
+        raise BrokenSnapshotError(
+            "the producer snapshot ends in the middle of a transaction entry"
+        ) from error
     transactions.aborted = AbortedIndex(aborted)
     transactions.aborted.forgotten_end = previous_abort + 1

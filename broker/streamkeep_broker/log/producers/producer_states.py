@@ -30,7 +30,7 @@ REMEMBERED_BATCHES = 5
 _SEQUENCES = MAX_SEQUENCE + 1
 
 NO_SEQUENCE = -1
-"""The first sequence number recorded for a transaction marker."""
+"""The placeholder in `StoredBatch.first_sequence` for a transaction marker, which has no sequence numbers."""
 
 MIN_FENCE_MS = 600_000
 """The minimum time for which a transaction marker's producer epoch is remembered, despite
@@ -66,7 +66,7 @@ class StoredBatch(NamedTuple):
 
 
 class ProducerState:
-    """One producer's epoch and most recent batches, oldest first. There is always at least one."""
+    """One producer's epoch and its most recent batches, oldest first. The list of batches is never empty."""
 
     __slots__ = ("batches", "epoch")
 
@@ -279,7 +279,10 @@ def _find_duplicate(
     if oldest == NO_SEQUENCE and batches[0].last_sequence >= 0:  # a marker that carries the sequence forward
         oldest = _after(batches[0].last_sequence)
     if oldest != NO_SEQUENCE and _is_behind(last_sequence, oldest):
-        raise DuplicateSequenceError(f"{sent}, which were stored before the last {len(batches)} batches")
+        raise DuplicateSequenceError(
+            f"{sent}, which were stored before the last {len(batches)} batches; they are duplicates "
+            "and need not be sent again"
+        )
     raise OutOfOrderSequenceError(f"{sent}, but {_after(batches[-1].last_sequence)} was expected")
 
 

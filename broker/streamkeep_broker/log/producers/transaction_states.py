@@ -37,11 +37,10 @@ class TransactionStates:
         self.markers_end = 0
         """The offset after the last marker; 0 if there was none."""
         self._unreplicated: deque[_Ended] = deque()
-        """Ended transactions whose marker is not below the high watermark yet, which hold back the last
-        stable offset.
+        """The transactions that hold back the last stable offset because their marker is not replicated yet.
 
-        One that began later and ended earlier than another cannot do so and is omitted, so both offsets
-        increase.
+        A transaction that lies entirely within another one's offsets makes no difference and is omitted. The
+        entries are therefore sorted both by first offset and by marker offset.
         """
 
     def is_open(self, producer_id: int, producer_epoch: int) -> bool:

@@ -131,10 +131,10 @@ class LogScan:
         return True
 
     def _joins(self, before: Segment, base_offset: int) -> bool:
-        """Return whether the log continues from segment `before` into the segment at `base_offset`.
+        """Return whether recovery should go on from segment `before` to the next segment, at `base_offset`.
 
-        Returns False if a crash lost the end of `before`, so that the log ends there. Any other mismatch of
-        offsets is recorded as corruption, and the log continues.
+        The result is False only if a crash lost the end of `before`, so that the log ends there. Any other
+        gap or overlap between the two segments is recorded as corruption, and the result is True.
         """
         offset = before.next_offset
         if offset == base_offset:

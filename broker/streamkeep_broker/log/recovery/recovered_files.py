@@ -43,7 +43,11 @@ class RecoveredFiles:
         """Whether a file was removed or renamed, so that the directory must be synced."""
 
     def promised_starts(self) -> list[int]:
-        """Return the log start offsets that retention recorded in empty `.start` files on a full disk."""
+        """Return the log start offsets that are recorded in the names of empty `.start` files.
+
+        Retention creates such a file when the disk is too full to write the new start offset to the
+        checkpoint.
+        """
         return self._offsets_of(START_SUFFIX)
 
     def number_of(self, offset: int) -> int:

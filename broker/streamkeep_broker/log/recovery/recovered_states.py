@@ -55,7 +55,10 @@ class SnapshotChain:
         compacted = read_own_extent(self._disk, self._directory) or Extent(0, MAX_OFFSET, MAX_OFFSET)
         if transactions.open and offset < compacted.dropped_end:
             if offset > bases[0]:
-                raise BrokenSnapshotError("compaction may have dropped the markers of its open transactions")
+                raise BrokenSnapshotError(
+                    "the producer snapshot may be outdated: compaction may have dropped the markers of "
+                    "transactions that it lists as open"
+                )
             transactions.open.clear()  # their next batch in the log, if there is one, opens them again
         parts = [transactions.aborted]
         while parts[-1].forgotten_end > max(bases[0], compacted.cleaned_end):
@@ -64,10 +67,11 @@ class SnapshotChain:
         return states
 
     def _aborted_up_to(self, end_offset: int, bases: Sequence[int]) -> AbortedIndex:
-        """Load the aborted transactions from the earlier snapshot whose last abort marker is at `end_offset`
-        - 1.
+        """Load the list of aborted transactions from the producer snapshot of an earlier segment.
 
-        Raises BrokenSnapshotError if that snapshot is missing or damaged.
+        `bases` are the segments' base offsets. The snapshot used is the first at or after `end_offset`, and
+        its last aborted transaction must end just below `end_offset`. Raises BrokenSnapshotError if that
+        snapshot is missing or damaged.
         """
         offset = bases[min(bisect_left(bases, end_offset), len(bases) - 1)]
         if offset < self._broken_at:
@@ -78,7 +82,9 @@ class SnapshotChain:
             if aborted.last_marker_before(offset) == end_offset - 1:
                 return aborted
             self._broken_at = offset
-        raise BrokenSnapshotError(f"it depends on the snapshot of offset {self._broken_at}, which is lost")
+        raise BrokenSnapshotError(
+            f"the producer snapshot depends on the snapshot of offset {self._broken_at}, which is lost"
+        )
 
     def _read(self, offset: int) -> ProducerStates:
         path = offset_path(self._directory, offset, SNAPSHOT_SUFFIX)
@@ -141,7 +147,8 @@ class RecoveredStates:
     def save_epochs(self, files: Files) -> None:
         """Sync the leader epoch file, rewriting it if it is damaged or lacks epochs that recovery found.
 
-        This must happen now, because later recoveries will not scan the same batches again.
+        Recovery must do this before it finishes. The next recovery will skip the batches that this one
+        scanned, and so can learn their epochs only from the file.
         """
         path = self._directory / LEADER_EPOCHS_NAME
         if self.epochs.unsaved() or not self._epochs_file_is_whole:
@@ -170,9 +177,11 @@ class RecoveredStates:
         return True
 
     def keep_snapshot(self, offset: int, *, segment_base: int) -> None:
-        """Write the producer snapshot for the segment that starts at `offset`, unless a valid one exists.
+        """Write the snapshot of the producer state at `offset`, a segment boundary, unless a valid one
+        exists.
 
-        Once retention removes the earlier segments, that snapshot is the only source of their producer state.
+        `segment_base` is the base offset of the segment that ends there. Once retention has removed the
+        records below `offset`, the producer state cannot be rebuilt without this snapshot.
         """
         path = offset_path(self._directory, offset, SNAPSHOT_SUFFIX)
         try:

@@ -117,7 +117,11 @@ def _verify_partition(disk: Disk, directory: Path, names: list[str]) -> Iterator
 
 
 def _problem_beside(disk: Disk, directory: Path, name: str, epochs: LeaderEpochs) -> str:
-    """Return the problem with an index, snapshot or epoch file, or an empty string if it is valid."""
+    """Check one of the index, snapshot or leader epoch files that are stored beside a log's segments.
+
+    Returns the problem, or an empty string if the file is valid. `epochs` are the leader epochs found in the
+    log's batches, all of which the leader epoch file must list.
+    """
     path = directory / name
     try:
         if (offset := offset_of(name, SNAPSHOT_SUFFIX)) is not None:

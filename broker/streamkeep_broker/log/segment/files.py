@@ -57,8 +57,9 @@ OFFSET_DIGITS = 20
 MAX_OFFSET = 2**63 - 1
 
 MAX_BESIDE_BYTES = 256 << 20
-"""The size limit for index, snapshot and epoch files: twice the index of a large segment that indexes every
-batch.
+"""The size limit for the index, snapshot and leader epoch files that are stored beside a log's segments.
+
+It is twice the size that a large segment's index reaches if it has an entry for every batch.
 """
 
 OUT_OF_SPACE = (errno.ENOSPC, errno.EDQUOT)
@@ -104,12 +105,12 @@ def read_beside(disk: Disk, path: Path) -> bytes:
     """
     try:
         if disk.file_size(path) > MAX_BESIDE_BYTES:
-            raise UnreadableFileError(f"it is longer than {MAX_BESIDE_BYTES} bytes")
+            raise UnreadableFileError(f"the file is longer than {MAX_BESIDE_BYTES} bytes")
         return disk.read_file(path)
     except OSError as error:
         if error.errno not in UNREADABLE:
             raise
-        raise UnreadableFileError(f"it cannot be read: {error}") from error
+        raise UnreadableFileError(f"the file cannot be read: {error}") from error
 
 
 def write_unsynced(files: Files, path: Path, data: bytes, unsynced: list[DiskFile]) -> None:

@@ -36,16 +36,18 @@ def decode_index(magic: bytes, typecodes: str, data: bytes, segment_bytes: int) 
     Raises BrokenIndexError if the file is invalid.
     """
     if len(data) < HEADER_BYTES:
-        raise BrokenIndexError("it is shorter than its header")
+        raise BrokenIndexError("the index file is shorter than its header")
     found, entries, covered, checksum = _HEADER.unpack_from(data)
     body = memoryview(data)[HEADER_BYTES:]
     if found != magic:
-        raise BrokenIndexError("it is not an index of this kind")
+        raise BrokenIndexError("the file does not start with the magic bytes of the expected index type")
     columns = [array(typecode) for typecode in typecodes]
     if len(body) != entries * sum(column.itemsize for column in columns):
-        raise BrokenIndexError(f"its size does not match {entries} entries")
+        raise BrokenIndexError(
+            f"the index file's size does not match the {entries} entries that its header declares"
+        )
     if checksum != _checksum(entries, covered, body):
-        raise BrokenIndexError("it does not match its checksum")
+        raise BrokenIndexError("the index file does not match its checksum")
     if covered != segment_bytes:
         raise BrokenIndexError(f"it covers {covered} bytes of a segment that has {segment_bytes}")
     start = 0

@@ -14,13 +14,16 @@ from streamkeep_common.limits import MIB
 from streamkeep_common.seams import DiskFile
 
 KEPT_BYTES = 4 * MIB
-"""How much of a follower log's tail stays in the page cache. If it becomes leader, the tail is read first."""
+"""How many bytes at the end of a follower's log stay in the page cache.
+
+Consumers read these bytes first if the follower becomes the leader.
+"""
 
 _STEP_BYTES = MIB
 _MOST_BYTES = 8 * MIB
 """The most bytes evicted from the page cache per flush, because each MiB slows the flush by 0.1 ms.
 
-A former leader has a whole segment to evict.
+The limit matters when a leader becomes a follower, because its whole active segment may then be cached.
 """
 
 
@@ -32,14 +35,17 @@ class Unread(NamedTuple):
     end: int
 
     def evict(self) -> None:
-        """Evict the range from the page cache. Call this once it is flushed. Blocking."""
+        """Evict this byte range of a segment file from the page cache. Call this after flushing it.
+        Blocking.
+        """
         self.file.drop_cached(self.start, self.end)
 
 
 def take_unread(segment: Segment) -> tuple[Unread, ...]:
-    """Return the next byte range of a follower's active segment to evict from the page cache.
+    """Return the next byte range of a follower's active segment that nobody is expected to read.
 
-    The last `KEPT_BYTES` stay cached. Returns an empty tuple if less than 1 MiB could be evicted.
+    The caller evicts the range from the page cache, and it is not returned again. The segment's last
+    `KEPT_BYTES` are never included. Returns an empty tuple if the range would be smaller than 1 MiB.
     """
     start = segment.dropped_bytes
     end = min(segment.size - KEPT_BYTES, start + _MOST_BYTES)

@@ -13,7 +13,7 @@ from streamkeep_common.limits import KIB, MIB
 
 CAPACITY_BYTES = 8 * MIB
 ENTRY_BYTES = 300
-"""The memory that an entry takes besides its frame."""
+"""The memory overhead of caching one batch, in addition to the batch's own bytes."""
 LARGE_BYTES = 64 * KIB
 """A frame of this size is returned alone, because joining it with others would copy it."""
 

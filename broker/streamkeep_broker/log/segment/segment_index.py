@@ -36,8 +36,9 @@ class SegmentIndex:
         self.offsets = offsets
         self.times = times
         self.first_timestamp_ms = NO_TIMESTAMP
-        """The greatest timestamp of the first frame with records; -1 if there is none or it was not
-        loaded."""
+        """The max timestamp of the segment's first non-empty batch; -1 if there is none or it was not
+        loaded.
+        """
         self.largest_timestamp_ms, self.largest_timestamp_offset = times.last
         self._unindexed_bytes = 0
 
@@ -69,7 +70,7 @@ class SegmentIndex:
     def mark(self, base_offset: int, position: int) -> None:
         """Add offset and time index entries for the batch at this offset and byte position.
 
-        Call this before passing the same batch to `note`.
+        Call this before `SegmentIndex.note`, which updates the segment's greatest timestamp from that batch.
         """
         self.offsets.add(base_offset, position)
         self.times.add(self.largest_timestamp_ms, self.largest_timestamp_offset)

@@ -12,7 +12,10 @@ from streamkeep_common.seams import DiskFile
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 PIECE_BYTES = 64 * KIB
-"""How many bytes are skipped at each bad sector, because a disk may spend seconds retrying one."""
+"""The size of the pieces in which a file is reread after a read error.
+
+A piece that cannot be read is skipped whole, because a disk may spend seconds on each bad sector in it.
+"""
 
 MAX_HOLES = 32
 """The most unreadable ranges tolerated in one file.
@@ -71,7 +74,9 @@ class SegmentScan:
             yield frame
 
     def batch(self, frame: Frame) -> RecordBatch:
-        """Return the batch that `items` yielded last, as a RecordBatch message."""
+        """Return the stored batch `frame` as a RecordBatch message. It must be the batch that was scanned
+        last.
+        """
         return self._walk.batch(frame)
 
     def _check_frame(self, position: int) -> Frame:

@@ -1,9 +1,12 @@
 """The segments of one log: rolling, removal, replacement and the contents of each flush.
 
-A rolled segment is *sealed* when it is marked on disk as completely flushed. That takes two flushes, which
-this module calls commits. The first makes the segment, its indexes and the directory entries durable. The
-mark is then written, and the second flush makes it durable. Only then does any later data count as durable.
-So if recovery finds an incomplete write in an unsealed segment, nothing after it was acknowledged.
+A rolled segment is *sealed* when a mark on disk says that it is completely flushed. Sealing takes two
+flushes. The first makes the segment, its indexes and the directory entries durable. The mark is then written,
+and the second flush makes the mark durable. Names in this module call a flush a *commit*.
+
+Data in later segments does not count as durable until the segment is sealed. If recovery finds an incomplete
+write in an unsealed segment, it can therefore discard all that follows without losing data that was
+acknowledged as durable.
 """
 
 from __future__ import annotations
@@ -53,15 +56,20 @@ class RemovedSegment(NamedTuple):
     files: Sequence[DiskFile]
     paths: Sequence[Path]
     start_path: Path
-    """The marker file to create before removing the segment, if the new log start could not be
-    checkpointed."""
+    """The path of an empty file whose name records the new log start offset.
+
+    It is created before the segment is deleted, but only if that offset could not be written to the
+    checkpoint.
+    """
     is_taken_over: Callable[[], bool]
     """Returns whether the log has since been rebuilt or deleted. If so, this segment's files must not be
     deleted by path, because a new segment may have the same names.
     """
     is_replaced: Callable[[], bool]
-    """Returns whether the next segment and its producer snapshot are durable, so that recovery no longer
-    needs this segment.
+    """Returns whether this segment's files can safely be deleted from disk.
+
+    Recovery needs them to rebuild producer state until the next segment and its producer snapshot are
+    durable.
     """
 
 
@@ -113,7 +121,10 @@ class Segments:
         """
         self.names_unsynced = names_unsynced
         self._was_committed = not names_unsynced
-        """Whether the log has ever been flushed, so that its first segment survives a crash."""
+        """Whether the log has been flushed at least once, so that its first segment's file survives a crash.
+
+        A flush is called a commit here. A log whose file names are already synced starts out as flushed.
+        """
         self._begun_commits = self._ended_commits = 0
         self._unsealed: list[Segment] = []
         self._sealable: Segment | None = None
@@ -279,9 +290,10 @@ class Segments:
         return [self._removed(segment) for segment in removed]
 
     def _roll_if_room(self, producers: ProducerStates) -> bool:
-        """Roll the active segment, and return False instead of raising if the disk is full.
+        """Roll the active segment and return True, or return False if the disk is too full for that.
 
-        Retention can then still delete the older segments.
+        A full disk does not raise an error here, so that retention can go on to free space by deleting older
+        segments.
         """
         try:
             self.roll(producers)
@@ -314,10 +326,12 @@ class Segments:
         return bool(self._unsealed or self.unsynced)
 
     def begin_commit(self, flushed_end_offset: int, *, is_read: bool) -> FlushTarget:
-        """Start a flush, and return the files to sync and the offset up to which they make the log durable.
+        """Start a flush (called a commit here), and return the files to sync and the offset that becomes
+        durable.
 
-        A rolled segment that the previous flush made durable is first marked as completely flushed (sealed).
-        If `is_read` is false, nobody reads this replica, so its data may be evicted from the page cache.
+        If the previous flush completed a rolled segment, this method also writes the mark that says so on
+        disk. If `is_read` is false, nobody reads this replica, so its data may be evicted from the page
+        cache.
         """
         if self._sealable is not None and self._sealable in self._unsealed:
             seal(self._disk, self._sealable)

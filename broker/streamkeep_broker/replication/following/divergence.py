@@ -56,8 +56,9 @@ def after_divergence(log: FollowerLog, answer: EpochEndOffset) -> TruncateTo | T
     """
     if not _diverges(log, answer):
         raise UnknownServerError(
-            f"the leader reports divergence and that its epoch {answer.leader_epoch} ends at offset "
-            f"{answer.end_offset}; the local log ends at {log.log_end_offset} in epoch {log.last_epoch}"
+            "the leader reports divergence, but its answer shows none: its epoch "
+            f"{answer.leader_epoch} ends at offset {answer.end_offset}; the local log ends at "
+            f"{log.log_end_offset} in epoch {log.last_epoch}"
         )
     if not answer.leader_epoch:
         # The leader has none of this log's epochs: they were deleted there, or never existed. Restart at the

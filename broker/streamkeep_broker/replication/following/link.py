@@ -59,7 +59,9 @@ class LeaderLink:
             stream.address = address
 
     async def stop(self) -> None:
-        """End both streams."""
+        """End both replication streams from this leader: the one for new records and the one for catching
+        up.
+        """
         await asyncio.gather(*(stream.stop() for stream in self._streams.values()))
 
     def _hello_on(self, lane: Lane) -> FollowerHello | None:

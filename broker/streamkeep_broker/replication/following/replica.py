@@ -55,8 +55,8 @@ another's.
 EARLY_ACK_BYTES = 2 * 1024 * 1024
 """A follower reports its log end without waiting for a flush once this many bytes are unflushed.
 
-Otherwise a slow disk would exhaust the leader's flow control window. The limit exceeds one batch, so a single
-batch is flushed first.
+The leader sends only a limited amount of unacknowledged data, so waiting for a slow disk would stall
+replication. The value is larger than one batch, so that a single batch is reported only after its flush.
 """
 
 ASKED_WHILE_FULL = 10
@@ -73,7 +73,7 @@ _logger = logging.getLogger(__name__)
 
 
 class Observer(Protocol):
-    """The follower's metrics."""
+    """Receives a follower's replication events, to count them in the broker's metrics."""
 
     def followed(self, size_bytes: int) -> None:
         """Count the bytes replicated from a leader."""
@@ -107,7 +107,9 @@ class LogTruncator:
 
     @property
     def is_gone(self) -> bool:
-        """Whether the log was deleted or set aside, and must no longer be changed."""
+        """Whether the broker has deleted this log or stopped using it, so that it must no longer be
+        changed.
+        """
         return self._logs.get(*self._log.key) is not self._log
 
     def begin(self, cut: TruncateTo | TruncateFully, then: Then) -> None:

@@ -68,7 +68,11 @@ class Phase(Enum):
 
 
 class Join(NamedTuple):
-    """The instruction to subscribe to the leader on its live or catch-up stream (`lane`)."""
+    """Tells the follower to start replicating a partition from its leader.
+
+    `lane` selects one of two streams: the one for up-to-date replicas, or the one for replicas that are
+    catching up.
+    """
 
     lane: Lane
 

@@ -43,7 +43,7 @@ IDLE_S = 10.0
 CLOSE_WAIT_S = 0.2
 """How long to wait for the leader to close a stream that this side has half-closed."""
 PROGRESS_S = 0.3
-"""The interval between checks on whether a slow message is still arriving."""
+"""How often a follower checks that bytes are still arriving while a message from its leader is overdue."""
 PUSHES_AT_ONCE = 50
 MAX_ITEMS = 2_000
 """The most subscription requests, and the most acknowledgements, in one message.
@@ -72,7 +72,9 @@ class Subscriber(Protocol):
         ...
 
     def lost(self) -> None:
-        """Handle a broken stream. `start` is called again on the next one."""
+        """Handle the failure of the stream from the leader. The replica is subscribed again after a
+        reconnect.
+        """
         ...
 
 
@@ -105,10 +107,10 @@ class FollowerStream:
         self._subscribed: dict[int, Subscriber] = {}
         self._moved: dict[Subscriber, None] = {}
         self._unflushed: dict[Subscriber, None] = {}
-        """Replicas with unflushed writes.
+        """The replicas that have appended records, but have not yet flushed or acknowledged them.
 
-        Unless a flush comes first, they report their log end with the next heartbeat, so that a hung disk
-        cannot exhaust the stream's flow control window.
+        The next heartbeat acknowledges the append even without a flush. The leader limits the unacknowledged
+        data on a stream, so one hung disk would otherwise stall all of the stream's partitions.
         """
         self._stops: list[FollowStop] = []
         self._last_subscription = 0

@@ -28,19 +28,19 @@ class Candidate(NamedTuple):
     """Whether its log directory is online and neither stalled nor full. The coordinator rejects a proposal
     as a whole, so including an ineligible replica would block other ISR changes."""
     follows: bool
-    """Whether the follower is replicating under its broker's current epoch."""
+    """Whether the follower has asked this leader for the partition's records since its broker last
+    registered.
+    """
     acknowledged_end: int | None
     """The offset up to which the follower has acknowledged records, or None if it has not subscribed in this
     epoch.
     """
     caught_up_s: float
     seen_caught_up_s: float = -math.inf
-    """When the follower was last seen to have the leader's whole log. Unlike `caught_up_s`, this does not
-    count a new follower as caught up.
-    """
+    """When the follower was last seen to have the leader's whole log; minus infinity if it never was."""
     log_start_offset: int = 0
     advanced_s: float = -math.inf
-    """When its acknowledged offset last rose."""
+    """When this follower last acknowledged a higher offset to the leader."""
 
     @property
     def is_fit(self) -> bool:
@@ -64,21 +64,22 @@ class IsrRules(NamedTuple):
     """The number of in-sync replicas that a write needs."""
 
     def pace_s(self, in_sync: Iterable[Candidate]) -> float:
-        """Return the latest time at which at least min ISR replicas, counting the leader, were caught up.
+        """Return the last time at which enough replicas to satisfy min ISR, counting the leader, were caught
+        up.
 
-        A slow follower's lag is measured up to this time instead of up to the present, so that followers are
-        not removed from the ISR when all of them are slow.
+        A slow follower's lag is this time minus the time at which it was last caught up itself. Using the
+        present instead would remove all followers from the ISR when all of them are slow.
         """
         times_s = [self.now_s, *sorted((each.caught_up_s for each in in_sync if each.live), reverse=True)]
         return times_s[min(self.required, len(times_s)) - 1]
 
     def may_stay(self, candidate: Candidate, pace_s: float) -> bool:
-        """Return whether a follower may stay in the ISR: it is live, and has the whole log or an acceptable
+        """Return whether a follower may stay in the ISR: it is live, and has the whole log or a small enough
         lag.
 
-        If the follower is making progress, its lag is measured against `pace_s`, the last time at which min
-        ISR replicas were caught up, instead of against the present. When all replicas are slow, removing one
-        would not speed up writes, and might stop them.
+        `pace_s` is the last time at which enough replicas to satisfy min ISR were caught up. A follower that
+        is making progress is compared with that time instead of the present. It thus stays when all followers
+        are equally slow, in which case removing it would not speed up writes, and might stop them.
         """
         if not candidate.live:
             return False
@@ -177,8 +178,10 @@ class IsrChanges:
             self._held_since_s = rules.now_s
 
     def end_hold(self, now_s: float) -> bool:
-        """Let the high watermark advance again if it has been paused long enough, and return whether the
-        pause ended.
+        """Resume the high watermark if it has been held back long enough, and return whether it was resumed.
+
+        The leader holds it back briefly so that a follower that is nearly caught up can reach it and join the
+        ISR.
         """
         is_over = bool(self._held_for) and now_s - self._held_since_s >= HOLD_S
         if is_over:

@@ -95,7 +95,9 @@ class Leadership:
         self.leader_epoch = image.leader_epoch
         self.epoch_start_offset = log.log_end_offset
         self.read_only: ReadOnly | None = None
-        """The retries that may be acknowledged if the topic is frozen or a mirror, or else None."""
+        """None if the topic accepts writes. Otherwise, the offsets of the batches that local producers wrote
+        earlier, whose retries are still acknowledged.
+        """
         self._image = image
         self._log = log
         self._logs = logs

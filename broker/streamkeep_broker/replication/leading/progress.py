@@ -72,8 +72,10 @@ class FollowerProgress:
         They may be lower than before if the follower has lost records.
         """
         self.lacks_tombstones = False
-        """Whether compaction has dropped tombstones that the follower had not copied during this
-        subscription."""
+        """Whether compaction has dropped tombstones before this follower copied them.
+
+        It is reset each time the follower starts replicating the partition anew.
+        """
         self.log_start_offset = log_start_offset
         self.log_end_offset = log_end_offset
         self.flushed_end_offset = flushed_end_offset

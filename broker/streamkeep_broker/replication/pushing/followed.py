@@ -28,8 +28,9 @@ from streamkeep_common.records.frame import unpack_header
 from streamkeep_proto.v1.replication_pb2 import EpochEndOffset, FollowEnd, FollowerHello, FollowStart
 
 FAR_BEHIND_BYTES = 16 * MIB
-"""A follower that lags by more than this moves to the catch-up stream, unless the high watermark waits for
-it.
+"""The lag above which a follower's partition moves to a separate, rate-limited stream for catching up.
+
+It does not move while the high watermark waits for that follower.
 """
 
 CAUGHT_UP_BYTES = MIB
@@ -40,7 +41,10 @@ It is far below FAR_BEHIND_BYTES, so that writes during the move do not send the
 
 
 class Stream(Protocol):
-    """The replication stream to a follower, which a partition notifies of new data for a subscription."""
+    """The replication stream to a follower, as seen by the partitions that it carries.
+
+    Each partition calls these methods to announce changes, and identifies itself by `subscription_id`.
+    """
 
     def appended(self, subscription_id: int) -> None: ...
 
@@ -91,7 +95,9 @@ class FollowedPartition:
 
     @property
     def rate_bytes(self) -> int:
-        """The topic's catch-up rate limit in bytes per second, or -1 (no limit) on the live stream."""
+        """The topic's rate limit in bytes per second if the follower is catching up, or else -1 (no
+        limit).
+        """
         return self.log.settings.catch_up_rate_bytes if self._hello.catch_up else -1
 
     def bytes_after(self, offset: int) -> int:
@@ -125,10 +131,11 @@ class FollowedPartition:
         self._stream.end(self._id, FollowEnd(error=to_proto(error)))
 
     def replaced(self) -> None:
-        """End this subscription because the same follower has opened a newer one.
+        """Stop sending this partition on this stream, because the follower has requested it again.
 
-        The follower is sent an error, which makes it subscribe again. That is needed if the newer request
-        actually came from an old stream that has since broken.
+        The follower is also sent an error. Normally it has moved on and ignores that. But the other request
+        may have been a delayed one from a broken stream, and then the error makes the follower request the
+        partition once more.
         """
         self.ended(UnavailableError(f"{self.partition.name}: the follower has started a newer subscription"))
 
@@ -205,8 +212,8 @@ async def read_from(followed: FollowedPartition, next_offset: int, *, max_bytes:
 async def _readable_offset(log: PartitionLog, next_offset: int) -> int:
     """Return the offset at which to read the batch that a follower needs next.
 
-    This is normally `next_offset`. If the log start offset lies inside that batch, it is returned instead,
-    because a read below it would be out of range.
+    This is normally `next_offset`. If the log starts in the middle of that batch, the result is the log start
+    offset, because a read below it would be out of range.
     """
     start_offset = log.log_start_offset
     if next_offset < start_offset and await _first_frame_at(log, start_offset) == next_offset:

@@ -32,11 +32,15 @@ UNFLUSHED_BYTES = 8 * MIB
 than its disk can write would have ever longer flushes, stalling the partitions that share the disk."""
 
 AWAITED_TURNS = 4
-"""One read in this many serves a replica outside the ISR, even if in-sync replicas have data waiting."""
+"""Of every this many log reads for a follower, one goes to a partition in which it is outside the ISR.
+
+The other reads go first to the partitions whose high watermark awaits the follower.
+"""
 
 STUCK_S = 0.5
-"""A follower's partition counts as stuck if it has used its share of the window and acknowledged nothing for
-this long.
+"""How long a follower may acknowledge nothing for a partition before that partition counts as stuck.
+
+This applies only while the partition has reached its limit of sent but unacknowledged bytes.
 """
 
 TRICKLE_BYTES = 64 * 1024
@@ -119,12 +123,17 @@ class PushSubscription(StreamSubscription, Generic[S]):
         self.unacknowledged_bytes = 0
         self.behind_bytes = source.bytes_after(next_offset)
         self.written_bytes = 0
-        """The newly produced bytes that may still be sent without counting against the catch-up rate limit.
-        It never exceeds the size of the flow control window.
+        """The bytes that producers have written and that have not yet been offset by bytes sent to the
+        follower.
+
+        This many bytes may be sent without counting against the catch-up rate limit. The value is capped at
+        the size of the flow control window.
         """
         self.pushed: deque[_InFlight] = deque()
         self.logged: deque[_InFlight] = deque()
-        """Pushes that the follower has appended but not flushed."""
+        """The chunks of data that the follower has appended to its log, but has not yet reported as
+        flushed.
+        """
         self.unflushed_bytes = 0
         self.throttled_until_s: float | None = None
         self.heard_s = 0.0
@@ -143,18 +152,19 @@ class PushSubscription(StreamSubscription, Generic[S]):
     def chunk_bytes(self) -> int:
         """The number of bytes to read from the log for the next message to the follower.
 
-        A rate limit makes it smaller, but it still covers newly produced data, because the follower would
-        otherwise never catch up.
+        A catch-up rate limit lowers this number. It is raised again, up to `CHUNK_BYTES`, to match what
+        producers have appended meanwhile, because the follower would otherwise never catch up.
         """
         paced_bytes = min(self._most_bytes, _chunk_bytes(self.source.rate_bytes))
         return max(paced_bytes, min(self.written_bytes, CHUNK_BYTES))
 
 
 class PushSession(SubscriptionQueue[PushSubscription[S]]):
-    """Schedules the partitions of one replication stream within its flow control window and rate limit.
+    """Decides which partition to send next on one replication stream.
 
-    `rate_bytes` is in bytes per second, or -1 for no limit. Newly produced bytes do not count against it.
-    Otherwise a follower would never catch up with producers that write faster than the limit.
+    `window_bytes` limits the data that is sent but unacknowledged. `rate_bytes` limits how fast the
+    follower's lag shrinks, in bytes per second, or is -1 for no limit. The stream may thus send at the
+    producers' rate plus `rate_bytes`, so the follower catches up however fast they write.
     """
 
     def __init__(self, window_bytes: int, rate_bytes: int = -1) -> None:
@@ -194,8 +204,9 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
 
     @property
     def is_trickling(self) -> bool:
-        """Whether the follower has unacknowledged data, but so little that new batches should wait to be
-        combined.
+        """Whether a small amount of data is on its way to the follower and not yet acknowledged.
+
+        That indicates a series of small batches, so the next ones are delayed briefly and sent together.
         """
         return 0 < self._unacknowledged_bytes < TRICKLE_BYTES
 
@@ -326,9 +337,9 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
     def _gain(self, subscription: PushSubscription[S], size_bytes: int) -> int:
         """Return how many of the `size_bytes` just sent count against the catch-up rate limit.
 
-        Only bytes that reduce the follower's lag count, so as many bytes as producers have appended are
-        exempt. The unused exemption is capped at the flow control window size, so that it cannot allow a long
-        burst.
+        Only bytes that reduce the follower's lag count. Each byte that producers append therefore earns one
+        byte that may be sent for free. Saved-up free bytes are capped at the size of the flow control window,
+        to prevent a long burst.
         """
         behind_bytes = subscription.source.bytes_after(subscription.next_offset)
         written_bytes = max(0, behind_bytes + size_bytes - subscription.behind_bytes)

@@ -59,14 +59,17 @@ BATCH_LINGER_S = 0.01
 """The longest time for which new batches wait for the follower to acknowledge earlier small batches."""
 
 ENDINGS_PER_RESPONSE = 10_000
-"""Limits the subscriptions ended in one response, because each may carry an error message."""
+"""The most partitions for which one response tells the follower that their replication has ended.
+
+The limit bounds the response's size, because each such notice may carry an error message.
+"""
 
 ReplicaServerStream = ServerStream[ReplicateRequest, ReplicateResponse]
 FollowerSubscription = PushSubscription[FollowedPartition]
 
 
 class Observer(Protocol):
-    """The stream's metrics."""
+    """Receives the number of bytes sent to a follower, to count them in the broker's metrics."""
 
     def replicated(self, size_bytes: int) -> None: ...
 
@@ -141,7 +144,10 @@ class PushStream:
             self._linger(BATCH_LINGER_S if self._session.is_trickling else WATERMARK_LINGER_S)
 
     def _linger(self, delay_s: float) -> None:
-        """Send the pending batches and high watermarks after `delay_s`, unless a response leaves sooner."""
+        """Set a timer to send the pending batches and high watermarks to the follower after `delay_s`.
+
+        If another message to the follower is sent before then, they go with that message instead.
+        """
         if self._linger_timer is None:
             self._linger_timer = asyncio.get_running_loop().call_later(delay_s, self._lingered)
 

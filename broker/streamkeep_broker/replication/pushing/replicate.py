@@ -16,7 +16,7 @@ from streamkeep_proto.v1.replication_pb2 import ReplicateRequest
 
 
 class Observer(push_stream.Observer, Protocol):
-    """The replication service's metrics."""
+    """Receives the replication service's events, to count them in the broker's metrics."""
 
     def replication_streams(self, count: int) -> None: ...
 

@@ -32,9 +32,11 @@ class Begin(NamedTuple):
 
 
 class BeginIfFrame(NamedTuple):
-    """The result for a follower whose log is empty and positioned inside the leader's log.
+    """The leader's decision on where to start replicating to an empty follower whose log end offset is within
+    the leader's log.
 
-    Replication starts at that offset if a batch begins there, and otherwise at the leader's log start.
+    Replication starts at the follower's log end offset if one of the leader's batches (frames) begins there,
+    and otherwise at the leader's log start offset.
     """
 
 
