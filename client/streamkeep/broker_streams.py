@@ -125,8 +125,8 @@ async def _catch(direction: Callable[[], Awaitable[None]]) -> StreamkeepError:
 
 
 class LeadershipChecks:
-    """Limits how often the client refreshes its metadata while a broker reports that it cannot confirm that
-    it still leads a partition. The broker repeats that report in every message.
+    """Rate-limits the metadata refreshes that a broker triggers when it is unsure of its partition
+    leadership.
     """
 
     def __init__(self, clock: Clock) -> None:

@@ -57,7 +57,7 @@ _LATER = (
 """Errors after which another coordinator, or the same one later, may succeed. They are listed in the order
 of preference for reporting one of several failures."""
 _NO_LISTENER = {"Connection refused": "connection refused", "Domain name not found": "no such host"}
-"""Maps the network errors that mean nothing is listening to the wording of our messages."""
+"""The text to show users for each network error that means that no server is listening."""
 _SILENT = "before receiving SETTINGS"
 _NOT_GRPC = "Failed parsing HTTP/2"
 """The text in gRPC's error for a peer that accepts the connection but does not speak gRPC."""
@@ -237,7 +237,7 @@ class Coordinators:
         """Learn the coordinators' addresses from a metadata response.
 
         Raises NotInitializedError if the sender has not joined a cluster, and ClusterMismatchError if it
-        belongs to another cluster or was left out of a forced recovery.
+        belongs to another cluster or has an outdated cluster epoch.
         """
         if not response.cluster_id:
             raise NotInitializedError(f"the coordinator at {address} belongs to no cluster yet")

@@ -638,7 +638,7 @@ class Admin:
         markers.
 
         After a leader election, "latest" fails with OffsetNotAvailableError until the new leader has caught
-        up with the previous leader's high watermark (KIP-207). This lasts for as long as fewer than
+        up with the previous leader's high watermark (KIP-207). It cannot catch up while fewer than
         `min_insync_replicas` replicas are in sync.
         """
         named = {topic_partition_of(each): question for each, question in questions.items()}
@@ -881,10 +881,11 @@ class Admin:
         return 0 if end is None else await queues.alter_queue(self._client, request)
 
     async def discard_dead_letters(self, queue: str, *, until: int | None = None) -> int:
-        """Mark the queue's dead letters as handled without delivering them again. They stay in the
-        dead-letter topic, and `until` works as in `redrive_queue`.
+        """Mark the queue's dead letters as handled, without redelivering or deleting them. If `until` is
+        given, only those below that offset of the dead-letter topic are marked.
 
-        Raises GroupNotEmptyError if an earlier `redrive_queue` still has jobs that no worker has taken.
+        Raises GroupNotEmptyError if workers have not yet taken all dead letters of an earlier
+        `redrive_queue`.
         """
         end = await queues.dead_letter_end(self._client, queue, None if until is None else offset_of(until))
         request = AlterQueueRequest(queue=queue, discard=end)
@@ -935,11 +936,11 @@ class Admin:
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> Report:
-        """Move the writers of a running link's topics (default: all) to this cluster, its destination,
-        without losing a record. The source's topics become mirrors, unless the source is Kafka.
+        """Make this cluster the writable side of the running mirror `link`, without losing a record.
+        Mirroring then runs in reverse, unless the source is Kafka. `topics` defaults to all mirrored topics.
 
-        Raises MirrorOperationError if the link lags or a group has members in the source. Like the other
-        operations on links, an interrupted call can be repeated, and `progress` is told about each step.
+        Raises MirrorOperationError if mirroring lags or a consumer group is still active on the source
+        cluster. An interrupted call can be repeated. `progress` is called with a message for each step.
         """
         from streamkeep.mirror.link import open_source
         from streamkeep.mirror.operations.switchover import switchover, switchover_from_kafka
@@ -959,8 +960,8 @@ class Admin:
     ) -> Report:
         """Make the source's topics writable again after an interrupted switchover to this cluster.
 
-        Raises MirrorOperationError if this cluster has already made its copies of them writable. `force`
-        skips that check and contacts only the source, so use it only if this cluster is permanently down.
+        Raises MirrorOperationError if the destination's copies are already writable. `force` skips that check
+        and never contacts the destination. Use it only if the destination is permanently down.
         """
         from streamkeep.mirror.operations.switchover import cancel_switchover
 
@@ -1006,12 +1007,11 @@ class Admin:
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> Report:
-        """After a failover to this cluster, turn the recovered source's topics (default: all) into mirrors of
-        this cluster's topics.
+        """Make the original cluster mirror this one after a failover. `topics` defaults to all mirrored
+        topics.
 
-        Committed records that only the source has are saved there in `<topic>.diverged`, and then removed
-        from their topics. Raises MirrorOperationError if this cluster's topics were not promoted from that
-        source.
+        Committed records that exist only on the original cluster are moved to its topic `<topic>.diverged`.
+        Raises MirrorOperationError if this cluster's topics did not fail over from that cluster.
         """
         from streamkeep.mirror.operations.failback import failback
 
@@ -1102,9 +1102,9 @@ class Admin:
         """Write the abort marker for a hanging transaction, which is open in a partition but unknown to every
         transaction coordinator.
 
-        Raises InvalidTransactionStateError if the transaction is not hanging, because it might be committed
-        in its other partitions.
+        Raises InvalidTransactionStateError if the transaction is not hanging.
         """
+        # Aborting any other transaction here is unsafe: it might still commit in its other partitions.
         partition = hanging.topic_partition
         still_open = await self.list_open_transactions([partition])
         if hanging._replace(transactional_id="") in still_open:
@@ -1235,8 +1235,7 @@ class Admin:
 
         `directory_ids` selects a log directory for each replica; b"" means any. The result has one outcome
         for each partition, with its `error`. It omits partitions that already have these replicas or are
-        moving to them. A move that this call started is therefore omitted too if the response was lost and
-        the request was retried.
+        moving to them. After an automatic retry, that can include moves that this call started.
         """
         targets = [
             PartitionTarget(
@@ -1622,8 +1621,8 @@ class Admin:
         """Add a running coordinator with an empty data directory. It joins as a learner and becomes a voter
         once it has caught up.
 
-        Raises InvalidQuorumChangeError if the change is refused. That also happens if the coordinator was
-        added, but the response was lost and the request was retried.
+        Raises InvalidQuorumChangeError if the change is refused. A retry after a lost response can raise this
+        error even though the coordinator was added.
         """
         coordinator = CoordinatorAddress(coordinator_id=coordinator_id, address=address)
         return await self._ask(
@@ -1633,8 +1632,8 @@ class Admin:
     async def remove_coordinator(self, coordinator_id: int) -> ChangeQuorumResponse:
         """Permanently remove a coordinator from the quorum. If it is active, another one takes over.
 
-        Raises InvalidQuorumChangeError if the change is refused. That also happens if the coordinator was
-        removed, but the response was lost and the request was retried.
+        Raises InvalidQuorumChangeError if the change is refused. A retry after a lost response can raise this
+        error even though the coordinator was removed.
         """
         request = RemoveCoordinatorRequest(coordinator_id=coordinator_id)
         return await self._ask(Target.ACTIVE, methods.REMOVE_COORDINATOR, request)

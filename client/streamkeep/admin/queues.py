@@ -47,7 +47,7 @@ async def describe_queue(client: Client, queue: str) -> QueueInfo:
 
 
 async def alter_queue(client: Client, request: AlterQueueRequest) -> int:
-    """Change an existing queue, and return the number of dead letters that the change affects."""
+    """Change an existing queue. Returns how many dead letters the request redelivers or discards."""
     host = _existing_host(client, request.queue)
     return (await host.call(methods.ALTER_QUEUE, request, timeout_s=client.request_timeout_s)).dead_letters
 

@@ -72,8 +72,9 @@ class VerifiedPartition:
 
     @property
     def differing(self) -> tuple[int, ...]:
-        """The brokers whose bytes differ from the leader's, or from the majority's if the leader has no
-        digest."""
+        """The brokers whose replica has a different checksum from the leader's. If the leader gave no
+        checksum, the most common one is used instead.
+        """
         digests = {broker: answer for broker, answer in self.replicas.items() if isinstance(answer, Digest)}
         if not digests:
             return ()
@@ -106,7 +107,7 @@ class VerifiedPartition:
 
     @property
     def unanswered(self) -> tuple[int, ...]:
-        """The brokers that did not respond, or whose replica could not be compared."""
+        """The brokers for which there is an error instead of a checksum of their replica."""
         return tuple(
             broker for broker, answer in self.replicas.items() if isinstance(answer, StreamkeepError)
         )
@@ -131,7 +132,7 @@ class Comparison:
         self._held: dict[int, dict[tuple[bytes, int], LogDirReplica]] = {}
         self._silent: dict[int, StreamkeepError] = {}
         self._compacted: set[tuple[bytes, int]] = set()
-        """Partitions that a replica has reported as compacted. Only their latest values must match."""
+        """The compacted partitions. Their replicas need to agree only on the latest value of each key."""
         for broker_id, result in dirs.items():
             if isinstance(result, StreamkeepError):
                 self._silent[broker_id] = result

@@ -25,9 +25,8 @@ class OpenTransaction(NamedTuple):
     first_offset: int
     start_time_ms: int
     transactional_id: str | None = None
-    """The transaction's id, or None if the transaction is hanging, which means that no transaction
-    coordinator will ever send its marker. Empty if ACLs may hide the id, in which case the caller cannot tell
-    whether the transaction is hanging.
+    """The transactional id. None means that the transaction is hanging: no coordinator will ever end it. An
+    empty string means that the caller lacks the permissions to find out.
     """
 
 

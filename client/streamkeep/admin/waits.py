@@ -59,10 +59,10 @@ async def _poll_once(poll: Poll) -> list[str]:
 
 
 def topic_since(topic: TopicView | StreamkeepError, metadata_index: int) -> TopicView | None:
-    """Return `topic`, the result of a lookup, or None if it is out of date and the lookup should be repeated.
+    """Return the looked-up `topic` if it is at least as recent as `metadata_index`, or else None.
 
-    `metadata_index` is the metadata log index that the result must have reached, or 0 to accept any result. A
-    lookup error is raised, except that an unknown topic counts as out of date if the index is not 0.
+    If `topic` is an error, it is raised. As an exception, UnknownTopicError gives None when `metadata_index`
+    is not 0, because the topic may be new.
     """
     if isinstance(topic, TopicView):
         return topic if topic.metadata_index >= metadata_index else None

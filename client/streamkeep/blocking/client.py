@@ -1,4 +1,4 @@
-"""The client that producers, consumers and admins of this package may share."""
+"""A set of cluster connections that blocking producers, consumers and admins can share."""
 
 from __future__ import annotations
 
@@ -72,8 +72,8 @@ Bootstrap: TypeAlias = str | Sequence[str] | Client
 
 
 def on_loop(bootstrap: Bootstrap) -> str | Sequence[str] | LoopClient:
-    """Return the `bootstrap` argument to pass to the asyncio SDK: addresses unchanged, or the asyncio client
-    inside a blocking `Client`. Such a client is marked as in use, so that it is closed at exit.
+    """Convert a blocking API's `bootstrap` argument for the asyncio API. Addresses are returned unchanged,
+    and a blocking `Client` is replaced by the asyncio client that it wraps.
     """
     if not isinstance(bootstrap, Client):
         return bootstrap

@@ -209,9 +209,9 @@ class Consumer(Handle, Generic[K, V]):
         Otherwise all begin at `start`, which defaults to "committed" for a consumer with a group and to
         "earliest" without one.
 
-        Every start is resolved to an offset before the call returns, so "latest" includes all records that
-        are produced afterwards. Only a partition that starts at "earliest" may still lack a leader; it is
-        read once it has one. A partition that starts at its current position keeps its prefetched records.
+        "latest" is looked up before the call returns, so no record produced afterwards is missed. A partition
+        that starts at "earliest" needs no leader yet; it is read once it has one. A partition that starts at
+        its current position keeps its prefetched records.
 
         Raises UnknownTopicError, UnknownPartitionError, or the error of a failed offset lookup.
         """
@@ -427,8 +427,8 @@ class Consumer(Handle, Generic[K, V]):
             self._call(self._handoff.begin_to_leave)
 
     def _arrivals(self, until: Mapping[AnyTopicPartition, int]) -> Generator[bool, None, None]:
-        """Wait for the batches that lie before the offsets in `until`, and yield True whenever one is ready
-        for this thread to take. Rebalance hooks are run between batches.
+        """Yield once for each batch that becomes ready for this thread, until every partition has reached its
+        offset in `until`. Rebalance hooks run between batches.
         """
         self._settle()
         batches = self.member.batches_until(until, defer_notice)
@@ -480,7 +480,7 @@ class ReadGuard:
     def __init__(self) -> None:
         self._reading = threading.RLock()
         self._batches = threading.RLock()
-        """Held while fetched batches are taken by the reading thread or returned to the consumer's buffer."""
+        """The lock that lets only one thread at a time access the fetched batches."""
         self._reader: threading.Thread | None = None
         self._handled: BaseException | None = None
 

@@ -39,10 +39,9 @@ class OwnedResource:
         self._closing: asyncio.Task[None] | None = None
 
     def take(self) -> None:
-        """Register the wrapped asyncio client with the background event loop, so that it is closed at exit.
-        Does nothing if it is already registered or closed.
+        """Mark the wrapped asyncio client as in use, so that it is closed at exit. Repeated calls do nothing.
 
-        Raises RuntimeError if the event loop no longer exists, as after a fork.
+        Raises RuntimeError if the background event loop no longer exists, as after a fork.
         """
         if not (self._is_taken or self._is_over):
             PORTAL.register(self)

@@ -1,8 +1,6 @@
 """Passes batches from the event loop to the thread that reads from a blocking consumer.
 
-Ctrl-C can interrupt the waiting thread at any moment, so a batch that was passed as a return value could be
-lost. Instead, the event loop stores each batch in `Handoff.arrived`. It stays there until the thread takes it
-or it is put back in the consumer's buffer.
+Batches are passed through a shared attribute, because Ctrl-C could make the thread lose a return value.
 """
 
 from __future__ import annotations
@@ -29,9 +27,7 @@ class Handoff(Cursor):
     """Holds the batches that the event loop has fetched for a blocking consumer, and tracks how far the
     application's thread has read them.
 
-    The thread takes records without telling the event loop. The offsets that it is processing (`in_progress`)
-    are therefore a snapshot, taken when batches arrive and when the thread reports a failure or stops
-    reading.
+    The thread does not report each record that it reads, so the tracked offsets can lag behind it.
     """
 
     def __init__(self, bootstrap: str | Sequence[str] | Client, arguments: Mapping[str, Any]) -> None:
@@ -67,8 +63,8 @@ class Handoff(Cursor):
         return True
 
     async def gather(self, max_records: int) -> None:
-        """Extend the batch that is waiting for the reading thread (`arrived`) with other batches that are
-        already fetched, up to `max_records` records. This does not wait for more.
+        """Add already fetched batches to the one that is waiting for the application's thread, up to a total
+        of `max_records` records.
         """
         if self.arrived:
             first, self.arrived = self.arrived[0], self.arrived[1:]
@@ -76,9 +72,8 @@ class Handoff(Cursor):
             self.arrived = tuple(self.member.with_fetched(first, max_records))
 
     async def arrive_by(self, batches: AsyncGenerator[AnyBatch, None]) -> bool:
-        """Wait for the next batch from the generator `batches`, and store it for the reading thread. Returns
-        False if the generator is exhausted, or if an assignment change must be reported to a rebalance hook
-        first.
+        """Wait for the next of `batches`, and store it for the application's thread. Returns False if there
+        are no more batches, or if a rebalance hook must run first.
         """
         try:
             self.arrived = (await anext(batches),)
@@ -92,9 +87,8 @@ class Handoff(Cursor):
         return True
 
     async def settle(self) -> None:
-        """Put any batches that are still waiting for the reading thread back in the consumer's buffer.
-
-        A record that could not be decoded is also put back, unless the thread has already raised its error.
+        """Put everything that the application's thread has not received back in the fetch buffer. This
+        includes an undecodable record whose error has not been raised yet.
         """
         self._put_back_arrived()
         if self.failure is not None and self.undecodable is not None:
@@ -143,8 +137,8 @@ class Handoff(Cursor):
             self.member.stop_processing(loop, has_failed=has_failed)
 
     async def begin_to_leave(self) -> None:
-        """Start leaving the group. The next assignment change that must be reported to a rebalance hook, if
-        any, is stored in `notice` for the reading thread.
+        """Start leaving the group. If a rebalance hook must run, leave a request for the application's thread
+        to run it.
         """
         if self.member.group is not None:
             self.notice = self.member.next_final_notice()
@@ -177,9 +171,7 @@ class Handoff(Cursor):
         return min([super().position(reader), *waiting])
 
     def processed_position(self, reader: PartitionReader) -> int:
-        """Return the offset up to which the reading thread had processed the partition at the last snapshot.
-        The thread may have read further since.
-        """
+        """Return the offset up to which the application's thread is known to have processed the partition."""
         position = self.position(reader)
         return min(position, self.in_progress.get(reader.topic_partition, position))
 

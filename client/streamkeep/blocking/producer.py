@@ -48,12 +48,13 @@ if TYPE_CHECKING:
     from streamkeep.blocking.consumer import Consumer
 
 _INTERRUPTED_CLOSE_MS = 1_000
-"""How long a `with` block keeps delivering after Ctrl-C. A second Ctrl-C ends that wait too."""
-
-_PLAIN: object = bytes
-"""The class `bytes`, with which the fast path compares a value's class. It is typed as object because a type
-checker would otherwise conclude that a value of type V is never bytes.
+"""How long a producer's `with` block keeps sending queued records after Ctrl-C. A second Ctrl-C stops it at
+once.
 """
+
+# Typed as object, or the type checker would conclude that a value of type V is never bytes.
+_PLAIN: object = bytes
+"""The class `bytes`, for a quick check that a value needs no serializing."""
 
 _STAGED_BYTES = MIB
 _STAGED_PART = 16

@@ -59,14 +59,16 @@ class Pump:
         self._working: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Start the producer and the pump. Raises ClosedError after `close`."""
+        """Start the asyncio producer and the task that passes queued records to it. Raises ClosedError after
+        `close`.
+        """
         await self.producer.start()
         if self._working is None:
             self._working = start_task(self._work(), name="streamkeep-pump")
 
     async def flush(self, behind: StagedRecords) -> None:
-        """Flush the asyncio producer, once it has received every record that was queued before the entry
-        `behind`. That entry comes from `Staging.mark`.
+        """Flush all records that were queued before `behind`, which is a marker in the queue of unsent
+        records.
         """
         await behind.wait_until_taken()
         await self.producer.flush()

@@ -53,10 +53,9 @@ class Staging:
         self._limit_bytes = limit_bytes
         self._queue: list[StagedRecords] = []
         self._plain: dict[str, StagedValues] = {}
+        # Entries whose records have only a value are tracked in `_plain` instead.
         self._rows: dict[str, StagedRows] = {}
-        """By topic, the queued group of records that the topic's next record can join. Groups whose records
-        have nothing but a value are tracked in `_plain` instead.
-        """
+        """Each topic's latest queue entry, to which more records can be added."""
         self._staged_bytes = 0
         self._is_asleep = True
         self._pauses = 0
@@ -65,7 +64,7 @@ class Staging:
         self._guard = threading.Condition(self._lock)
         PORTAL.guard(self._guard)
         self._waiting: list[Latch] = []
-        """The threads that are waiting for room. They are woken on every change."""
+        """One latch for each thread that is waiting for space in the queue of unsent records."""
 
     # --- threads that send ---
 

@@ -180,7 +180,7 @@ class Consumer(Generic[K, V]):
         rng: random.Random | None = None,
     ) -> None:
         self.member = Member(bootstrap, locals())
-        """The SDK's internal interface to this consumer. It may change in any release."""
+        """The consumer's implementation. It is internal to the SDK and may change in any release."""
         self._cursor = self.member.cursor
         self._loops = LoopWatcher(has_group=bool(group))
 
@@ -310,12 +310,12 @@ class Consumer(Generic[K, V]):
         The hooks are called with a list of partitions while you iterate, between two records. `on_assigned`
         runs before their first record, and may `seek`. `on_revoked` runs before they move to other members,
         which wait until it returns, so `commit` there. `on_lost` runs if they were already reassigned because
-        this member was disconnected or too slow, and cannot commit. It defaults to `on_revoked`, in which
-        `commit()` then does nothing.
+        this member was disconnected or too slow, and cannot commit. Without `on_lost`, `on_revoked` is called
+        instead, and `commit()` does nothing in that call.
 
-        `close` calls `on_revoked` too. In that last call, `commit()` covers the record or batches that you
-        received last only if your `for` loop over the consumer ended without an exception. After
-        `next_batches` or `anext`, commit them yourself before you close, or they are read again.
+        `close` also calls `on_revoked`. A `commit()` there skips the most recent record or batches, unless
+        your `for` loop ended without an exception. If you read with `next_batches` or `anext`, commit before
+        you close.
         """
         await self.member.subscribe(
             topics, tied=tied, on_assigned=on_assigned, on_revoked=on_revoked, on_lost=on_lost
@@ -342,16 +342,16 @@ class Consumer(Generic[K, V]):
         Otherwise all begin at `start`, which defaults to "committed" for a consumer with a group and to
         "earliest" without one.
 
-        Every start is resolved to an offset before the call returns, so "latest" includes all records that
-        are produced afterwards. Only a partition that starts at "earliest" may still lack a leader; it is
-        read once it has one. A partition that starts at its current position keeps its prefetched records.
+        "latest" is looked up before the call returns, so no record produced afterwards is missed. A partition
+        that starts at "earliest" needs no leader yet; it is read once it has one. A partition that starts at
+        its current position keeps its prefetched records.
 
         Raises UnknownTopicError, UnknownPartitionError, or the error of a failed offset lookup.
         """
         await self.member.assign(topic_partitions, start=start)
 
     def assignment(self) -> list[TopicPartition]:
-        """Return the assigned partitions, in the order in which they were given."""
+        """Return the partitions that are assigned to this consumer, in assignment order."""
         return self.member.assignment()
 
     async def seek(self, topic_partition: tuple[str, int], start: Start) -> None:
@@ -420,10 +420,9 @@ class Consumer(Generic[K, V]):
         offset of the next record to read. When the call returns, the offsets are as durable as acknowledged
         records.
 
-        A call without offsets leaves out the record or batches that you received last if you may have failed
-        to process them. That is the case while an exception or a cancellation is being handled (in `except`
-        or `finally`), and after one has ended your `for` loop. Those records count as processed again, and
-        are committed in the background, once you continue reading or leave the loop normally with `break`.
+        Without `offsets`, the most recent record or batches are left out if processing may have failed: that
+        is, while an exception or cancellation is being handled, or after one has ended your `for` loop. They
+        are committed in the background if you then read on, or leave the loop with `break`.
 
         Raises UnknownMemberError if this member's partitions have been reassigned, in which case their new
         owners read the uncommitted records again, and PartitionNotOwnedError for a partition that is not

@@ -24,7 +24,7 @@ class Cursor:
         self.records: Iterator[Record[Any, Any]] = iter(())
         """The remaining records of the batch that is being read record by record."""
         self.in_progress: dict[TopicPartition, int] = {}
-        """The first offset, in each partition, of the records that the program received last."""
+        """For each partition, the offset of the first record that the application may still be processing."""
         self.undecodable: ConsumedBatch | None = None
         """The record for which the last read raised RecordDecodeError."""
         self._batch: AnyBatch | None = None

@@ -27,7 +27,7 @@ _logger = get_logger(__name__)
 
 
 class FetchContext(NamedTuple):
-    """The leader epoch and replica selection that are sent when a fetch starts."""
+    """The fields of a fetch request that tell the broker whether to serve it or redirect it."""
 
     leader_epoch: int
     """The partition's last known leader epoch, or 0 if unknown."""
@@ -45,9 +45,8 @@ class FetchEvents(Protocol):
         ...
 
     def context(self, reader: PartitionReader) -> FetchContext:
-        """Return the leader epoch, rack and follower flag to send to the broker when it is asked to start
-        sending the reader's partition.
-        """
+        """Return the leader epoch and the follower-fetching fields for a new fetch of the reader's
+        partition."""
         ...
 
     def on_data(self, reader: PartitionReader) -> None:
@@ -76,8 +75,8 @@ class FetchEvents(Protocol):
 
 
 class FetchLink:
-    """Fetches from one broker for all partitions that are read there. It runs from construction until `end`
-    is called.
+    """A consumer's fetch stream to one broker, shared by all partitions that it reads from that broker. The
+    stream runs until `end` is called.
     """
 
     def __init__(self, address: str, *, client: Client, events: FetchEvents) -> None:

@@ -250,10 +250,9 @@ class Fetcher:
     def _retry_after_corruption(self, reader: PartitionReader) -> bool:
         """Schedule another fetch after receiving corrupt data. Returns False instead if too many fetches in a
         row were corrupt.
-
-        A retry can succeed because the broker verifies the first batch of each fetch. If its replica is
-        corrupt, it hands leadership to another broker.
         """
+        # A retry can succeed: the broker verifies the first batch of each fetch, and gives up leadership if
+        # its replica is corrupt.
         reader.damages += 1
         if reader.damages > _MAX_CORRUPT_FETCHES:
             return False

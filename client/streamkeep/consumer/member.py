@@ -71,13 +71,14 @@ from streamkeep_common.tasks import start_task
 from streamkeep_common.topics import PROVISIONAL_METADATA
 
 _NEAR_RECORDS = 256
-"""After an undecodable record, this many of the following records are split off into a small batch. If they
-are undecodable too, skipping each one then copies only that batch instead of the whole original.
+"""How many records to split off into a small batch after an undecodable record. Skipping a record copies the
+rest of its batch, so a small batch makes further skips cheap.
 """
 
+# Cancelling `wait_for` takes a few iterations to reach the task inside it.
 _CANCELLATION_TURNS = 3
-"""How many event loop iterations a read waits for the previous reading task to end before it reports a
-concurrent read. A task inside a cancelled `wait_for` is itself cancelled only a few iterations later.
+"""How many event loop iterations to wait for another task's read to end before raising an error about
+concurrent reads.
 """
 
 _POLL_BATCHES = 64
@@ -101,9 +102,7 @@ class NoticePending(Exception):  # noqa: N818 - this is control flow, not an err
 
 
 async def defer_notice(notice: Notice) -> None:
-    """Raise NoticePending instead of running a rebalance hook. Callers that handle rebalances outside the
-    event loop pass this function as `on_notice`.
-    """
+    """Raise NoticePending, so that the caller can run the rebalance hook for `notice` on its own thread."""
     raise NoticePending(notice)
 
 
@@ -151,8 +150,8 @@ class Member:
         self._ended = asyncio.Event()
         self._waiting: asyncio.Task[Any] | None = None
         self._turn_began_s: float | None = None
-        """When the consumer began returning batches without letting other asyncio tasks run, or None if the
-        event loop has run since the last batch.
+        """When the consumer first returned a batch since the event loop last ran, or None if it has returned
+        none.
         """
 
     # --- lifecycle ---
@@ -246,13 +245,9 @@ class Member:
             raise RuntimeError("this consumer has manually assigned partitions; call assign([]) first")
 
     def _group_turn_s(self) -> float:
-        """Return how many seconds the application may keep taking buffered records before the consumer must
-        check its group membership.
-
-        For an asyncio application the interval is short, because each check yields to the event loop, which
-        sends the heartbeats. An application on another thread cannot delay heartbeats, so its interval is
-        that of automatic commits.
-        """
+        """Return the longest time, in seconds, between two checks of the consumer's group membership."""
+        # An asyncio application must yield often so that heartbeats are sent, and each check yields. An
+        # application on another thread cannot delay heartbeats.
         if not self._is_threaded:
             return 0.05
         interval_ms = self.options.group.commit_interval_ms
@@ -597,8 +592,8 @@ class Member:
         return loop is Outcome.FAILED or self.cursor.undecodable is not None
 
     def stop_processing(self, loop: Outcome, *, has_failed: bool) -> None:
-        """Decide whether the records that the application received last count as processed and may be
-        committed, now that it has stopped reading.
+        """Record that the application has stopped reading, and whether its most recent records may be
+        committed. `loop` says how its `for` loop over the consumer ended.
         """
         commits = self.commits
         if commits is None:
@@ -645,10 +640,9 @@ class Member:
 
     async def poll(self) -> tuple[AnyBatch, ...]:
         """Return the next batches for the blocking consumer, or an empty tuple after `idle_timeout_ms`.
-
-        Raises NoticePending instead of running a rebalance hook. More than one batch is returned only if the
-        consumer has no serializers or interceptors, since decoding a later batch might fail.
+        Raises NoticePending if the caller must run a rebalance hook.
         """
+        # With serializers or interceptors, return one batch only: an error in a later one would lose it.
         first = await self.next_batch(defer_notice)
         if first is None:
             return ()
@@ -863,9 +857,9 @@ class Member:
     def _prepare_next(self, batch: ConsumedBatch) -> AnyBatch | None:
         """Decode a batch and run the interceptors on it. Returns None if no records remain.
 
-        If this raises RecordDecodeError, the consumer's position moves past the undecodable record, so that
-        the next read skips it. That record is not committed automatically until the application reads again.
+        After a RecordDecodeError, the next read skips the undecodable record.
         """
+        # Automatic commits do not pass an undecodable record until the application reads again.
         try:
             return self._prepare(batch)
         except RecordDecodeError as error:
@@ -917,15 +911,15 @@ class Member:
         self._running().put_back(batch)
 
     def put_back_undecodable(self, record: ConsumedBatch) -> None:
-        """Return an undecodable record to the fetch buffer because the application has not seen its
-        RecordDecodeError. A later read raises the error.
+        """Put an undecodable record back in the fetch buffer, so that a later read raises its
+        RecordDecodeError.
         """
         self._counts.records_undecodable -= 1
         self.put_back(record)
 
     def _interrupt_reading(self) -> None:
-        """Put all records that the application has not received back in the fetch buffer. Its next read then
-        has to take them from there, which begins with a check of the group membership.
+        """Put undelivered records back in the fetch buffer, which forces the next read to check group
+        membership.
         """
         if self.cursor.put_back_all():
             self._running().moves += 1  # A bounded read has not reached its end after all.
@@ -990,19 +984,16 @@ class Member:
         return topic_ids
 
     def release_claims(self) -> None:
-        """Allow the partitions whose offsets a transaction was to commit to move to other members, because
-        the transaction has ended.
-        """
+        """Let a rebalance take this consumer's partitions again, now that its transaction has ended."""
         if self.group is not None:
             self.group.release_claims()
 
     def rewind_on_next_read(self) -> None:
-        """Make the next read seek back to the first uncommitted record of each partition.
-
-        Called when a transaction could not begin, because the application may then drop the records that it
-        has already received. If it begins another transaction before it reads again, it is assumed to be
-        retrying those records, and the seek is cancelled.
+        """Make the next read seek back to the first uncommitted record of each partition. Beginning a
+        transaction before that read cancels the seek.
         """
+        # Called after a transaction failed to begin. The application may drop the records that it holds, or
+        # retry them in a new transaction.
         if not self.is_closed and self.commits is not None:
             self._interrupt_reading()
             self.commits.uncommitted.is_stranded = True

@@ -21,8 +21,9 @@ MAX_WINDOW_BYTES = 8 * MIB
 """The most bytes that one partition may prefetch, however few partitions are assigned."""
 
 GroupStart = Literal["earliest", "latest", "error"] | timedelta
-"""Where a group starts without a committed offset: the log start, the end, with an error, or a duration
-ago."""
+"""Where a group starts in a partition without a committed offset, like Kafka's `auto.offset.reset`. A
+timedelta means that long ago.
+"""
 
 Assignor = Literal["sticky", "range", "round-robin"]
 

@@ -62,10 +62,10 @@ class PartitionReader:
         self.topic_partition = topic_partition
         self.topic_id = topic_id
         self.mark = object()
-        """Identifies this reader's batches, so that a batch from another reader is never put back here."""
+        """A unique tag on this reader's batches, which tells them apart from other readers' batches."""
         self.position = self.fetch_offset = max(offset, 0)
         self.begins_anywhere = offset == BEGINNING
-        """Whether `position` is only a placeholder for the log start offset, which could be anywhere."""
+        """Whether reading starts at the log start offset, and that offset is not known yet."""
         self.high_watermark = self.log_start_offset = UNKNOWN
         self.end_offset = UNKNOWN
         """The last known end offset for the reader's isolation level."""
@@ -77,7 +77,9 @@ class PartitionReader:
         self.paused = False
         """Whether the application has paused the partition."""
         self.held = False
-        """Whether a read with `until` has reached its end offset here, which suspends the partition."""
+        """Whether the partition is paused because it has reached the end offset that the application asked
+        for.
+        """
         self.withheld = False
         """Whether the group has suspended the partition, as during a revocation or before `on_assigned`."""
         self.position_epoch = 0
@@ -230,8 +232,8 @@ class PartitionReader:
             self.position_epoch = 0
 
     def resize(self, window_bytes: int) -> bool:
-        """Change how many bytes this partition may prefetch. Returns True if the broker may now be due more
-        flow-control credit.
+        """Change how many bytes this partition may prefetch. Returns True if there is flow-control credit to
+        send to the broker.
         """
         self._delivered_bytes += window_bytes - self._window_bytes
         self._window_bytes = window_bytes

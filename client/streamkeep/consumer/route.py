@@ -12,9 +12,10 @@ from streamkeep.cluster_view import NO_ADDRESS
 from streamkeep.consumer.fetch_link import FetchContext, FetchLink
 from streamkeep_common.retry import Backoff, RetryPolicy
 
+# The wait grows because the leader may keep suggesting a follower that only this consumer cannot reach.
 REPLICA_RETRY = RetryPolicy(first_wait_ms=2_000, max_wait_ms=300_000)
-"""How long to read from the leader after a replica has failed. The wait grows until a replica can be read,
-because the cluster cannot detect a replica that only this consumer is unable to reach."""
+"""How long to read from the leader before trying a follower again, after a fetch from a follower has
+failed."""
 
 
 class Route:
@@ -54,7 +55,7 @@ class Route:
         return self.replica_address or self.leader_address
 
     def context(self) -> FetchContext:
-        """Return the leader epoch and replica selection to send when a fetch starts."""
+        """Return the leader epoch and the follower-fetching fields for a new fetch of the partition."""
         from_follower = self.replica_address != NO_ADDRESS
         rack = "" if from_follower or self.fallback_timer is not None else self._rack
         return FetchContext(self.leader_epoch, rack, from_follower)

@@ -31,9 +31,8 @@ class Positions(NamedTuple):
     delivered: Callable[[TopicPartition], int]
     """Returns the offset of the next record that the program will receive from a partition."""
     done: Callable[[TopicPartition], int]
-    """Returns the offset up to which the program has finished processing a partition. It excludes the records
-    that the program received last.
-    """
+    """Returns the offset of a partition's first record that the application may not have finished
+    processing."""
 
 
 class Scope(Enum):
@@ -42,10 +41,10 @@ class Scope(Enum):
     DELIVERED = auto()
     """Every record that the program has received."""
     PROCESSED = auto()
-    """Every record except those that the program received last. Used after the program has failed."""
+    """A commit after the application has failed. It skips the record or batches from the most recent read."""
     BACKGROUND = auto()
-    """The same records as PROCESSED, for an automatic commit. No caller awaits the outcome, so an offset that
-    is already in flight is not sent again.
+    """An automatic commit. It skips records that may still be in processing, and offsets that are already
+    being committed.
     """
 
 
@@ -119,7 +118,7 @@ class GroupCommits:
         records.
         """
         self.is_unconfirmed = False
-        """Whether the consumer is leaving its group without evidence that the program processed its last
+        """Whether the consumer is closing without knowing that the application processed the most recent
         records.
         """
         self._is_postponed = False
@@ -129,8 +128,8 @@ class GroupCommits:
         self._positions = positions
         self._progress = CommitProgress()
         self._provisional: set[TopicPartition] = set()
-        """The partitions whose committed offset was stored only to fix where the group starts. The program's
-        next commit replaces that offset, even if the position has not moved.
+        """The partitions whose committed offset is only the group's initial position. The application's next
+        commit includes them even if it has read nothing.
         """
 
     def begin(self, topic_partition: TopicPartition, committed: CommittedOffset | None) -> None:

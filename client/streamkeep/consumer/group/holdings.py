@@ -131,8 +131,8 @@ class Holdings:
         self.in_progress = dict(offsets)
 
     def begin_read(self) -> bool:
-        """Record that the application has finished processing its records, because it is reading again.
-        Returns True if those records were delaying the release of a revoked partition.
+        """Mark all previously returned records as processed, because the application is reading again.
+        Returns True if a revoked partition was waiting for that.
         """
         was_awaited = any(each in self.in_progress or each in self.claimed for each in self._leaving)
         self.in_progress.clear()
@@ -189,7 +189,5 @@ class Holdings:
             del self._leaving[each]
 
     def _is_in_notice(self, topic_partition: TopicPartition) -> bool:
-        """Return whether the assignment change that is being reported to the application includes this
-        partition.
-        """
+        """Return whether the partition is part of the pending call to a rebalance hook."""
         return self._current_notice is not None and topic_partition in self._current_notice.partitions

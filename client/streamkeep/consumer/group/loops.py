@@ -1,12 +1,12 @@
-"""Detects whether a program has failed on the records that it received last.
+"""Detects whether the application raised an exception while processing records, so that those records are not
+committed.
 
-`ReadingTask` checks whether the caller is handling a new exception, and whether the task that read was
-cancelled or has raised. `LoopWatcher` checks whether a `for` loop over the consumer ended with `break` or
-with an exception, which the program may have caught before it calls `close`.
+`ReadingTask` watches the asyncio task that reads from the consumer. `LoopWatcher` watches `for` loops over
+the consumer.
 
-Python does not tell an iterator how its loop ended. However, CPython releases the iterator as soon as the
-loop ends, so the iterator's finalizer can inspect the bytecode instruction that is executing. Any case that
-is not recognized, on any interpreter, is `Outcome.UNKNOWN`.
+Python does not tell an iterator how its loop ended. But CPython finalizes the iterator as soon as the loop
+ends, so the finalizer can inspect the current bytecode instruction. An unrecognized case is
+`Outcome.UNKNOWN`.
 """
 
 from __future__ import annotations
@@ -25,23 +25,25 @@ T = TypeVar("T")
 
 _LOOP_HEADS = ("FOR_ITER", "GET_ANEXT")
 _LOOP_EXITS = ("POP_TOP", "POP_ITER")
-"""The bytecode instructions with which `break` and `return` discard a loop's iterator. They cannot raise an
-exception, so a loop that ended at one of them was left on purpose.
+"""The bytecode instructions that show that the application left its `for` loop with `break` or `return`, not
+with an exception.
 """
+# Either the generator that contains the loop was closed, or the read itself raised.
 _OUTSIDE_THE_BODY = ("YIELD_VALUE", "END_ASYNC_FOR")
-"""If an iterator is released at one of these bytecode instructions, the loop's body did not raise. Either the
-generator that contains the loop was closed, or the read itself raised.
+"""The bytecode instructions that show that the application's `for` loop was ended by something outside its
+body.
 """
+# Some of these unbind the name in `except ... as name`.
 _FILLERS = ("CACHE", "EXTENDED_ARG", "NOP", "SWAP", "LOAD_CONST", "STORE_", "DELETE_")
-"""Prefixes of the bytecode instructions that are skipped when a loop is analyzed, such as those that unbind
-the name in `except ... as name`.
+"""Name prefixes of the bytecode instructions to ignore when working out how the application's `for` loop
+ended.
 """
 
 _logger = get_logger(__name__)
 
 
 class Outcome(Enum):
-    """Whether the application finished processing the records that it received last, as far as is known."""
+    """Whether the application succeeded in processing the records from its most recent read."""
 
     UNKNOWN = auto()
     PROCESSED = auto()
@@ -49,10 +51,10 @@ class Outcome(Enum):
 
 
 class LoopWatcher:
-    """Wraps a consumer's iterators to detect whether a `for` loop over them ends normally or by an exception.
-    The result is stored in `outcome`, which the consumer must reset to UNKNOWN on every read.
+    """Detects whether the application's `for` loop over a consumer ends with an exception, so that
+    unprocessed records are not committed. It does nothing for a consumer without a group.
 
-    A consumer without a group commits nothing, so its iterators are returned as they are.
+    The result is in `outcome`, which the consumer must reset to UNKNOWN on every read.
     """
 
     def __init__(self, *, has_group: bool) -> None:
@@ -148,8 +150,8 @@ class _Generator(Generator[T, None, None]):
 
 
 class _AsyncGenerator(AsyncGenerator[T, None]):
-    """Wraps a consumer's async generator so that each `async for` statement over it gets a separate iterator,
-    which detects whether that loop ends with an exception.
+    """An async generator that detects whether each `async for` loop over it ends with an exception, so that
+    unprocessed records are not committed.
     """
 
     def __init__(self, watcher: LoopWatcher, source: AsyncGenerator[T, None]) -> None:
@@ -194,5 +196,5 @@ class ReadingTask:
         return error is not None
 
     def runs_elsewhere(self) -> bool:
-        """Whether the reading task is still running and is not the caller."""
+        """Whether the consumer was last read by another asyncio task that is still running."""
         return self._task is not None and self._task is not asyncio.current_task() and not self._task.done()

@@ -36,13 +36,12 @@ _logger = get_logger(__name__)
 NOW = float("-inf")
 
 _RETRY = RetryPolicy(first_wait_ms=20, max_wait_ms=500)
+# Longer than a normal leader election. Partitions that time out are retried while the others are read.
 _START_TIMEOUT_S = 2.0
-"""The timeout of one lookup of start offsets; an election normally takes less. Partitions whose start is
-known by then are read while the others are retried."""
+"""The timeout of one attempt to look up the start offsets of newly assigned partitions."""
 
 _FIRST_S = 3.0
-"""How long to wait for the first assignment. It is quick unless other members are slow to release
-partitions."""
+"""The longest that a new group member waits for its first partitions."""
 
 OnNotice = Callable[[Notice], Awaitable[None]]
 
@@ -50,9 +49,8 @@ OnNotice = Callable[[Notice], Awaitable[None]]
 class GroupReading:
     """A consumer's participation in its group, starting with its first `subscribe`.
 
-    The method `admit` runs rebalance hooks and checks that the consumer is still a member. The consumer must
-    call it before each read. A check stays valid until the time in the attribute `until_s`, at most `turn_s`
-    seconds later. After that, even buffered records need a new check.
+    Before returning records, the consumer must call `admit`, which runs rebalance hooks and checks its
+    membership. It must do so again once the time `until_s` has passed.
     """
 
     def __init__(
@@ -79,7 +77,9 @@ class GroupReading:
         self.commits = GroupCommits(self._session, fetcher, positions, client.clock)
         self._starting: dict[TopicPartition, AssignedPartition] = {}
         self._unsaved: set[PartitionReader] = set()
-        """The partition readers that may not return records until their start offsets have been committed."""
+        """The partition readers that are paused until their start offset is committed, so that a later owner
+        starts at the same offset.
+        """
         self._is_joining = True
         """True from joining the group until a read has waited for the member's first assignment."""
         self._finished: dict[TopicPartition, None] = {}
@@ -168,7 +168,7 @@ class GroupReading:
                     return False
 
     async def first_partitions(self) -> None:
-        """Wait until this member has partitions to read, or until it seems that none will be assigned."""
+        """Wait until this member has partitions to read, for a few seconds at most."""
         if not (self._session.is_running or self._is_leaving or self._failure):
             self.delivered_s = None
             self._session.start()
@@ -193,7 +193,7 @@ class GroupReading:
         return bool(self._starting) or not self._session.membership.epoch
 
     def end_notice(self) -> None:
-        """Record that the application's rebalance hook for the current assignment change has returned."""
+        """Continue the rebalance, now that the application's rebalance hook has returned."""
         self._holdings.end_notice()
         self._release_and_gain()
 
@@ -399,9 +399,7 @@ class GroupReading:
         self._fetcher.assign(readers, window_bytes=self._options.window_bytes(len(readers)))
 
     def _publish(self) -> None:
-        """Update which partitions may return records after the assignment has changed, and wake any read that
-        is waiting.
-        """
+        """Pause or resume each partition to match the current assignment, and wake any waiting read."""
         for each, reader in self._fetcher.readers.items():
             reader.withheld = (
                 self._is_leaving or reader in self._unsaved or not self._holdings.may_deliver(each)
@@ -418,9 +416,7 @@ class GroupReading:
         return self._options.group.commit_interval_ms is not None
 
     def _update_deadline(self) -> None:
-        """Recompute `until_s`, the time after which the consumer must check its group membership (`admit`)
-        before it returns another record.
-        """
+        """Recompute when the consumer must next check its group membership."""
         wanted = self._failure is not None or self._holdings.needs_program or not self._session.is_running
         expires_s = NOW if wanted else self._session.membership.expires_s
         self.until_s = min(expires_s, self._clock.monotonic() + self._turn_s)

@@ -1,9 +1,8 @@
 """Tracks, for transactions, the records that a program has received but not committed. Pure.
 
 After an abort these records are read again. If their partition is reassigned, the new owner also processes
-them, so a transaction that may contain their results must not commit. The consumer has to detect this itself.
-The broker cannot, because the commit looks valid to it: either the commit omits the partition, or the member
-owns the partition again by then.
+them, so a transaction that may contain their results must not commit. The broker cannot detect this case, so
+the consumer must.
 """
 
 from __future__ import annotations
@@ -47,13 +46,12 @@ class Uncommitted:
         self.is_in_doubt = False
         """Whether a transaction that included these records sent its commit but did not learn the outcome."""
         self.is_stranded = False
-        """Whether the transaction that was to process these records failed to begin. The records are read
-        again unless the program first begins another transaction.
+        """Whether the application received records but then failed to begin a transaction for them. If so,
+        the next read rewinds to those records.
         """
         self.missed: StreamkeepError | None = None
-        """The error with which the next transaction must abort, or None. It is set if an earlier abort did
-        not rewind the consumer, so that a commit would skip records whose results were discarded. The new
-        abort does rewind the consumer.
+        """The error that the next transaction must abort with, because an earlier abort failed to rewind the
+        consumer. Otherwise None.
         """
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
@@ -69,11 +67,10 @@ class Uncommitted:
         self._spans[partition] = Span(source, start, end, since_s)
 
     def missed_abort(self, at_s: float) -> None:
-        """Record that a transaction aborted at `at_s` without rewinding this consumer.
-
-        If records read before then are uncommitted, the next commit must fail, because it would skip records
-        whose results were discarded.
+        """Record that a transaction aborted at `at_s` without rewinding this consumer. If the consumer had
+        read past its committed offsets by then, the next commit fails.
         """
+        # That commit would skip the records that the aborted transaction had processed.
         if any(span.start < span.end and span.since_s <= at_s for span in self._spans.values()):
             self.missed = InvalidTransactionStateError(
                 "the offsets include records that were read before the last abort; they will be read "
@@ -99,12 +96,11 @@ class Uncommitted:
             self.conflict = error
 
     def conflict_in(self, partitions: Iterable[TopicPartition], *, since_s: float) -> StreamkeepError | None:
-        """Return an error if the application's explicit offsets for these partitions may be stale, or else
-        None.
-
-        An offset may be stale if its partition was taken from this consumer after the transaction began
-        (`since_s`), or was taken earlier and has not been read since.
+        """Return an error if a rebalance may have made the application's offsets for `partitions` stale, or
+        else None. `since_s` is when the transaction began.
         """
+        # An offset may be stale if its partition was revoked during the transaction, or was revoked earlier
+        # and has not been read again.
         for each in partitions:
             drop = self._drops.get(each)
             if drop is not None and (drop.at_s > since_s or each not in self._spans):
