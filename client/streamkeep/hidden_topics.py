@@ -9,11 +9,9 @@ ADVICE = "Check the ACLs of this principal: streamctl acl list. The audit log re
 
 
 async def may_be_hidden(admin: Admin, topic: str) -> bool:
-    """Return whether a topic that was reported as unknown may exist but be hidden by an ACL.
-
-    A client that may not describe a topic gets the same error as for a missing one. Only a client that is
-    allowed to create the topic can be certain that it does not exist.
-    """
+    """Return whether a topic that was reported as unknown may exist but be hidden by an ACL."""
+    # A hidden topic gets the same error as a missing one. A dry run of creating the topic tells them apart,
+    # if this client is allowed to create it.
     try:
         await admin.create_topic(topic, partitions=1, validate_only=True)
     except (AuthorizationFailedError, TopicExistsError):

@@ -31,8 +31,8 @@ from streamkeep_proto.v1.errors_pb2 import LeaderHint
 _logger = get_logger(__name__)
 
 TOPICS_AT_A_TIME = 500
-"""The most topics in one metadata request. A request may name 1,000, but the response must also fit into one
-message.
+"""The most topics in one metadata request. It is below the protocol's limit so that the response is not too
+large.
 """
 
 REFRESH_INTERVAL_S = 60.0

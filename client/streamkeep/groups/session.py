@@ -50,12 +50,10 @@ SILENT_S = 2.0
 """After this long without a response, the broker that coordinates the group is presumed stopped or
 unreachable, and is looked up again.
 """
+# If a firewall drops packets to the broker's non-gRPC port, falling back to gRPC takes a second for each of
+# the broker's addresses.
 SLOW_OPENING_S = 6.0
-"""How long to wait for the group's broker after an attempt to open a stream to it has timed out.
-
-This is longer than the usual timeout, in case a firewall drops packets to the broker's record port (its
-non-gRPC port). The client then needs a second for each of the broker's addresses to fall back to gRPC.
-"""
+"""The longer timeout for connecting to the group's broker, used after a first attempt has timed out."""
 
 _NO_MEMBER = (UnknownMemberError, FencedMemberEpochError)
 """Errors that mean that the member is unknown or its partitions were reassigned. It may rejoin."""
@@ -66,7 +64,7 @@ MemberStream = ClientStream[MemberRequest, MemberResponse]
 
 
 class Program(Protocol):
-    """The callbacks from a session to the consumer that owns it."""
+    """The callbacks that a consumer implements to receive events from its group membership."""
 
     def processing_s(self) -> float:
         """Return how long the program has been processing its last records, or 0 if it is waiting for
@@ -174,7 +172,7 @@ class MemberSession:
         self._woken.set()
 
     def has(self, topic_partition: TopicPartition) -> bool:
-        """Whether the member may commit offsets for this partition."""
+        """Whether this group member owns the partition, and so may commit offsets for it."""
         return topic_partition in self.membership.topic_ids
 
     def is_committing(self, topic_partition: TopicPartition) -> bool:

@@ -37,8 +37,8 @@ class MirrorAppends:
         *,
         wake: Callable[[], None] = lambda: None,
     ) -> Appender:
-        """Open an appender, which replaces any other writer of the partition, and return it once the log end
-        offset is known. `wake` is called after every response and after a failure. The call is not retried.
+        """Open the partition for appending, and fence any previous writer. `wake` is called after every
+        response from the broker and after a failure. A failure to open is raised without a retry.
         """
         appender = Appender(topic_partition, wake)
         stream = await self._pool.subscribe(appender, topic_id)
@@ -99,13 +99,13 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
         return not self._unanswered
 
     def append(self, frames: bytes, next_offset: int, on_stored: Callable[[], None] | None = None) -> None:
-        """Send batches that cover the offsets from `end_offset` to `next_offset` - 1."""
+        """Send encoded batches to be appended to the log. `next_offset` is the log end offset after them."""
         self._push(on_stored, len(frames), frames=frames)
         self.end_offset = next_offset
 
     def skip_to(self, offset: int, *, abort_open_transactions: bool = False) -> None:
-        """Fill the log with empty batches up to `offset`, if it ends earlier. With `abort_open_transactions`,
-        the first of those offsets hold an abort marker for each open transaction.
+        """Advance the log end to `offset` by appending empty batches. With `abort_open_transactions`, an
+        abort marker for each open transaction is written first.
         """
         while self.end_offset < offset:
             step = min(offset, self.end_offset + MAX_SKIP)
@@ -120,7 +120,9 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
         lag_ms: int | None,
         on_stored: Callable[[], None],
     ) -> None:
-        """Tell the leader below which offsets it may delete and compact records, and the link's lag."""
+        """Send the partition's leader the mirroring lag and two limits. The leader may delete records below
+        `log_start_offset`, and compact records below `compaction_limit`.
+        """
         self._push(
             on_stored, log_start_offset=log_start_offset, compaction_limit=compaction_limit, lag_ms=lag_ms
         )

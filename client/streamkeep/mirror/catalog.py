@@ -68,5 +68,5 @@ async def describe_topics(client: Client, selects: Callable[[TopicListing], bool
 
 
 async def topics_of_link(client: Client, link: str) -> dict[str, TopicInfo]:
-    """Describe the topics whose latest mirror link has this name, whatever their state."""
+    """Describe the topics that are, or were last, mirrored by the mirror link named `link`."""
     return await describe_topics(client, lambda each: each.link == link)

@@ -17,10 +17,9 @@ from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART, MirrorCut, MirrorRecor
 from streamkeep_proto.v1.mirror_state_pb2 import CopyStart, EpochSeed, MirrorCheckpoint, SourceEpoch
 
 MAX_EPOCHS = 100
+# Progress is saved as committed offset metadata. This limit and MAX_EPOCHS keep it within 4,096 bytes.
 MAX_ERROR_BYTES = 500
-"""The longest error text in a checkpoint. Together with MAX_EPOCHS, this keeps a checkpoint within the 4,096
-bytes of an offset's metadata.
-"""
+"""The longest error text that is saved with a partition's copy progress."""
 
 UNKNOWN_EPOCH = 0
 
@@ -54,11 +53,11 @@ def has_records(checkpoint: MirrorCheckpoint) -> bool:
 
 
 def seeded(checkpoint: MirrorCheckpoint, seed: EpochSeed, partition: int) -> MirrorCheckpoint:
-    """Return the checkpoint (saved copy progress) from which a mirror partition continues.
+    """Return the copy progress that a mirror partition resumes from: `checkpoint`, or a new one built from
+    `seed` if that is more recent.
 
-    When a writable topic is turned into a mirror, `seed` is stored with the source's leader epoch for each
-    partition's last record. If that happened after `checkpoint` was written, the result is a new checkpoint
-    with that epoch. Otherwise it is `checkpoint`.
+    `seed` is written when a writable topic becomes a mirror. It has the leader epoch of each partition's last
+    record.
     """
     if seed.mirror_version <= checkpoint.seed_version:
         return checkpoint
@@ -67,11 +66,10 @@ def seeded(checkpoint: MirrorCheckpoint, seed: EpochSeed, partition: int) -> Mir
 
 
 def ending_at(checkpoint: MirrorCheckpoint, end_offset: int) -> MirrorCheckpoint:
-    """Return a mirror partition's checkpoint (its saved copy progress), trimmed to the log end `end_offset`.
-
-    A checkpoint lists each of the source's leader epochs before its batches are appended. This drops the
-    epochs that begin at or after `end_offset`, whose batches the mirror does not have.
+    """Return a mirror partition's saved copy progress without the leader epochs that start at or after
+    `end_offset`.
     """
+    # An epoch is saved before its batches are appended, so the log may lack those batches.
     return with_epochs(checkpoint, (each for each in checkpoint.epochs if each.start_offset < end_offset))
 
 
@@ -97,12 +95,11 @@ def with_error(checkpoint: MirrorCheckpoint, error: str) -> MirrorCheckpoint:
 def before_append(
     checkpoint: MirrorCheckpoint, chunk: Chunk, end_offset: int, *, compacted_end: int, start: CopyStart
 ) -> MirrorCheckpoint:
-    """Return the checkpoint to commit before `chunk` is appended to a mirror that ends at `end_offset`. It
-    records the chunk's source epoch and any gap before the chunk.
+    """Return the copy progress to save before appending `chunk` to a mirror that ends at `end_offset`.
+    Returns `checkpoint` itself if there is nothing new to save.
 
-    `compacted_end` is the offset up to which the source is compacted; it must be read after fetching the
-    chunk. `start` is the source's state before the fetch began. If nothing changes, the result is the same
-    object.
+    `compacted_end` is how far the source is compacted, and must be read after the fetch. `start` describes
+    the source partition before the fetch.
     """
     epochs = []
     if chunk.base_offset > end_offset:
@@ -126,16 +123,14 @@ def before_append(
 def may_have_missed_tombstones(
     checkpoint: MirrorCheckpoint, now: CopyStart, retention_ms: int, *, lag_ms: int | None
 ) -> bool:
-    """Return whether the mirror may hold a record whose tombstone or transaction marker the source has
-    dropped before it was copied.
+    """Return whether the source may have removed a tombstone or transaction marker before it was copied.
 
-    Call this when a fetched batch reports dropped tombstones; `now` is the source's current state.
-
-    A replica keeps a tombstone for `retention_ms` after compacting the records that it deletes. Nothing was
-    missed if the mirror's lag, `lag_ms`, is less than that. Nor was anything missed if the whole copy came
-    from one leader, and that leader had no chance to both compact a copied record and drop its tombstone:
-    either copying began less than `retention_ms` ago, or compaction has not advanced since.
+    `now` is the source partition's current state, `retention_ms` is how long it keeps tombstones, and
+    `lag_ms` is the mirror's lag.
     """
+    # Called when a fetched batch reports dropped tombstones. Nothing was missed if the lag is below the
+    # retention. Nor was it if the whole copy came from one leader, and either copying began within the
+    # retention or compaction has not advanced since.
     if not has_records(checkpoint) or (lag_ms is not None and 0 <= lag_ms < retention_ms):
         return False
     start = checkpoint.copy_start
@@ -146,21 +141,17 @@ def may_have_missed_tombstones(
 
 
 def common_end(checkpoint: MirrorCheckpoint, end_offset: int, source_epoch: int, source_end: int) -> int:
-    """Return the offset at which a mirror that ends at `end_offset` may first differ from its source.
-
-    `source_epoch` and `source_end` are the source's answer for the leader epoch of the mirror's last record,
-    as in Kafka's OffsetForLeaderEpoch. The logs may differ even earlier; the next fetch then detects that.
+    """Return the offset to truncate a mirror to, given the source's OffsetForLeaderEpoch response
+    (`source_epoch`, `source_end`). `end_offset` is the mirror's log end.
     """
+    # If the logs diverge even earlier, the next fetch detects that.
     later = [each.start_offset for each in checkpoint.epochs if each.epoch > source_epoch]
     return min(end_offset, source_end, *(later if source_epoch != UNKNOWN_EPOCH else ()))
 
 
 def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
-    """Return a copy of `checkpoint` that lists `cut` as a truncation still to be carried out.
-
-    This also increments the checkpoint's truncation counter, unless `cut` only restarts the log at a later
-    offset to skip records that the source has deleted.
-    """
+    """Return a copy of `checkpoint` that lists `cut` as a truncation still to be carried out."""
+    # Restarting at a later offset only skips records that the source deleted, so it is not counted.
     changed = _copy(checkpoint)
     changed.pending_cut.CopyFrom(cut)
     changed.cuts += not (cut.kind == CUT_RESTART and cut.offset > 0)
@@ -168,22 +159,16 @@ def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
 
 
 def is_applied(cut: MirrorCut, mirror: MirrorRecord) -> bool:
-    """Return whether the planned truncation `cut` has been carried out.
-
-    `cut` has the partition's leader epoch from when it was planned. Carrying it out raises the epoch and adds
-    an entry to `mirror.cuts`, so this looks there for an entry with a later epoch.
-    """
+    """Return whether the planned truncation `cut` has been carried out."""
+    # Truncating raises the leader epoch, so look for a truncation with a later epoch than the plan's.
     return any(
         each.partition == cut.partition and each.leader_epoch > cut.leader_epoch for each in mirror.cuts
     )
 
 
 def after_cut(checkpoint: MirrorCheckpoint, end_offset: int, *, is_empty: bool) -> MirrorCheckpoint:
-    """Return a mirror partition's checkpoint (its saved copy progress) as it should be after the truncation
-    that it lists as pending.
-
-    `end_offset` is the new log end. `is_empty` means that no records remain, so that all of the source's
-    leader epochs are dropped.
+    """Return `checkpoint`, a mirror partition's saved copy progress, updated for a finished truncation.
+    `end_offset` is the new log end, and `is_empty` means that no records remain.
     """
     is_restart = is_empty or checkpoint.pending_cut.kind == CUT_RESTART
     changed = with_epochs(checkpoint, ()) if is_restart else ending_at(checkpoint, end_offset)

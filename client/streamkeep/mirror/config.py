@@ -144,7 +144,7 @@ class LinkConfig:
             raise LinkFileError(f"{path}: {error}") from None
 
     def reversed(self) -> LinkConfig:
-        """Return the same link with source and destination exchanged, as it runs after a switchover."""
+        """Return this mirroring configuration with the source and destination clusters exchanged."""
         return replace(self, source=self.destination, destination=self.source)
 
     def selects_topic(self, topic: str) -> bool:
@@ -217,7 +217,9 @@ def _check_keys(table: Mapping[str, object], known: Collection[str], fallback: s
 
 
 def _endpoint_of(given: object, find_context: FindContext | None) -> Endpoint:
-    """Build an endpoint from a context's name, an address or a table."""
+    """Parse a mirror file's `source` or `destination`: the name of a cluster saved in streamctl, a host:port
+    address, or a TOML table of connection settings.
+    """
     if isinstance(given, str):
         given = {"bootstrap" if ":" in resolve_references(given) else "context": given}
     if not isinstance(given, dict):

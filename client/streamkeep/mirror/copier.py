@@ -1,10 +1,8 @@
-"""Copies one partition from a mirror link's source to its mirror.
+"""Copies one partition from the source cluster to its mirror in the destination cluster.
 
-Each attempt opens the mirror partition for writing, reads its checkpoint (the copy's state, stored with the
-link's committed offset), and fetches from the source at the mirror's log end offset. Any failure ends the
-attempt and discards what it has fetched. An attempt commits its checkpoint before it appends or truncates
-("cuts"). That commit fails in a process that has lost the partition to another one, so such a process changes
-nothing.
+Copying resumes at the mirror's log end offset, and starts over from there after any failure. Progress is
+saved in a checkpoint, which is committed with a consumer group offset before the log is changed. A process
+that no longer owns the partition cannot commit, which fences it.
 """
 
 from __future__ import annotations
@@ -51,8 +49,8 @@ not appear to lag.
 """
 
 MAX_GAP = 2**30
-"""The largest gap in the source's offsets that is filled with empty batches. At a larger gap, the mirror's
-log is discarded and restarts after the gap.
+"""The largest gap in the source's offsets that a mirror pads with empty batches. A larger gap makes the
+mirror delete all its earlier records.
 """
 
 _RETRY = RetryPolicy(first_wait_ms=50, max_wait_ms=1_000)
@@ -64,13 +62,13 @@ Commit = Callable[[CommittedOffset], Awaitable[None]]
 
 
 class _CutAnnounced(Exception):  # noqa: N818 - this is control flow, not an error
-    """Raised to restart copying after each step of truncating a mirror partition: once the decision is saved,
-    and once the log is truncated. The next attempt performs the next step.
-    """
+    """Raised to restart copying after a truncation of the mirror has been either scheduled or carried out."""
 
 
 class Copier:
-    """Copies one partition until it is cancelled, and counts the bytes in `copied_bytes` by topic."""
+    """Copies one partition until it is cancelled. It adds the bytes that it copies to its topic's total in
+    the shared counter `copied_bytes`.
+    """
 
     def __init__(
         self,
@@ -191,10 +189,8 @@ class _Attempt:
     # --- where to begin ---
 
     async def _resume(self) -> None:
-        """Make the partition's checkpoint (its saved copy progress) agree with the mirror's log before
-        copying resumes. This completes any pending truncation, and drops the leader epochs that were saved
-        for batches that were never appended.
-        """
+        """Bring the saved copy progress in line with the mirror's log before copying resumes."""
+        # Finish an interrupted truncation, and forget the epochs of batches that were never appended.
         start, end = self._appender.stored.log_start_offset, self._appender.end_offset
         if self._checkpoint.HasField("pending_cut"):
             await self._finish_cut(is_empty=start == end)
@@ -203,12 +199,11 @@ class _Attempt:
             await self._return_to_point()
 
     async def _return_to_point(self) -> None:
-        """Recover after losing the list of the source's leader epochs, which is needed to detect divergence.
-
-        The list is stored in committed group offsets, which can expire. The mirror is truncated to the last
-        stored restore point (a consistent snapshot of the source's offsets), which includes an epoch. If
-        there is no usable one, the partition is copied again from its start.
+        """Recover from losing the saved history of the source's leader epochs. The mirror is truncated to the
+        last offset whose epoch is still known, or copied again from the start.
         """
+        # The history is stored with committed group offsets, which can expire. The last restore point still
+        # has one epoch.
         stored = self._destination.state.point_of(self._mirror)
         point = point_of_partition(stored, self._mirror, self._topic_partition.partition)
         if point is None or not 0 < point.end_offset <= self._appender.end_offset:
@@ -361,9 +356,8 @@ class _Attempt:
         self._has_worked = True
 
     def _report(self) -> None:
-        """Tell the mirror partition's leader how far copying lags, and below which offsets it may delete and
-        compact records. These values come from the last stored restore point (a consistent snapshot of the
-        source's offsets).
+        """Send the mirror partition's leader the current lag, and the offsets up to which that leader may
+        delete and compact records.
         """
         now_s, stored = self._clock.monotonic(), self._destination.state.point_of(self._mirror)
         is_due = stored is not self._reported_point or now_s >= self._reported_s + REPORT_S

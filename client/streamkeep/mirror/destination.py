@@ -17,11 +17,12 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 
 
 class Destination:
-    """The destination cluster's topics and the link's stored state, as of the last `refresh`.
-
-    `refresh` reads the topics first and the state second. An operation that turns a topic into a mirror
-    writes them in the opposite order, so the state is never too old for a mirror that `refresh` has seen.
+    """A cached view of the destination cluster: its topics and the saved mirroring state. `refresh` updates
+    it.
     """
+
+    # `refresh` must read the topics before the state. Operations write the state before they turn a topic
+    # into a mirror, so this order finds the state of every mirror that it sees.
 
     def __init__(self, client: Client, config: LinkConfig) -> None:
         self.client = client
@@ -44,7 +45,7 @@ class Destination:
         self._refreshing = asyncio.Lock()
 
     async def read_topics(self) -> None:
-        """Read the cluster id and the topics for the checks at startup, without the stored state."""
+        """Read only the destination's cluster id and topics, for the checks at startup."""
         self.cluster_id, self.topics = await self._catalog.read()
 
     async def open(self) -> None:

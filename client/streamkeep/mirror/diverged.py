@@ -49,7 +49,7 @@ _FIRST_LOOK_BACK: Final = 1_024
 """How many offsets before a truncation point are searched at first for the beginning of a transaction."""
 _READ_BUDGET_BYTES: Final = 32 * MIB
 _IDLE_S: Final = 1.0
-"""How long a read waits for batches before it checks that the log still has them."""
+"""How long a read may receive nothing before it checks whether the requested offsets still exist."""
 _UNACKNOWLEDGED_RECORDS: Final = 10_000
 
 
@@ -68,7 +68,7 @@ def is_commit_marker(batch: FrameHeader) -> bool:
 
 
 def decode_frame(frame: bytes) -> RecordColumns:
-    """Return the records of a batch as it is stored in the log, whose checksums have been verified."""
+    """Decode one batch from its on-disk form. The caller must already have verified its checksums."""
     return decode_batch(LogSegment.FromString(frame).batches[0], check=False, null_headers=True)
 
 
@@ -141,8 +141,8 @@ class Tail:
     def __init__(self, offset: int) -> None:
         self.offset = offset
         self.first_offset = offset
-        """No committed record below this offset is lost by truncating the log at `offset`. It is lower than
-        `offset` if a transaction that began earlier would lose its commit marker.
+        """The lowest offset whose record the truncation can lose. It is before the truncation point if an
+        earlier transaction would lose its commit marker.
         """
         self.records = 0
         """The number of committed records that the truncation loses."""
@@ -168,8 +168,8 @@ class Tail:
             self.records += sum(each >= self.offset for each in decode_frame(frame).offsets)
 
     def first_lost_offset(self, batch: FrameHeader) -> int:
-        """Return the offset from which the records of `batch` are committed, but would be lost by truncating
-        the log at `self.offset`. If the batch has no such records, the result is at or beyond its end.
+        """Return the offset from which the truncation loses committed records of `batch`. If it loses none,
+        the result is at or past the batch's end.
         """
         if not batch.attributes & TRANSACTIONAL:
             return self.offset
@@ -226,11 +226,11 @@ async def find_tail(
 
 
 class DivergedWriter:
-    """Copies the records that a truncation will remove to `<topic>.diverged`, in the same cluster and
-    partition.
+    """Saves records that are about to be truncated by copying them to the topic `<topic>.diverged`. Use it
+    with `async with`.
 
-    Each copy keeps its key, value, timestamp and headers, and gets the headers `diverged.partition`,
-    `diverged.offset` and `diverged.cut`. Use the writer with `async with`.
+    Each copy keeps its partition, key, value, timestamp and headers. Added `diverged.*` headers give its
+    original partition and offset, and identify the truncation.
     """
 
     def __init__(self, logs: LogReader) -> None:

@@ -1,8 +1,8 @@
-"""Fetches the frames (batches in their on-disk form) of Streamkeep partitions, including uncommitted ones and
-transaction markers.
+"""Fetches raw batches ("frames") from Streamkeep partitions, including uncommitted batches and transaction
+markers.
 
-A frame uses its partition's flow-control credit until the reader releases it. All readers share one memory
-budget, and the streams stop receiving while it is used up, whether or not the brokers respect their credit.
+All readers share one memory budget, and fetching pauses while it is used up. A reader must release each batch
+to free its memory and flow-control credit.
 """
 
 from __future__ import annotations

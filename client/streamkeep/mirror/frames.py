@@ -19,9 +19,9 @@ CHUNK_BYTES = MIB
 
 
 class Chunk(NamedTuple):
-    """Consecutive frames of one source partition that all have the same leader epoch.
+    """Consecutive encoded batches from one source partition, all with the same leader epoch.
 
-    A chunk without frames says that the source has no records from `base_offset` on.
+    An empty chunk means that the source's log has no records at or after `base_offset`.
     """
 
     base_offset: int
@@ -32,7 +32,7 @@ class Chunk(NamedTuple):
     is_compacted: bool = False
     """Whether any of the chunk's batches has been compacted in the cluster that it was fetched from."""
     lacks_tombstones: bool = False
-    """Whether the source's compaction has dropped tombstones or transaction markers from a frame."""
+    """Whether compaction in the source has removed tombstones or transaction markers from these batches."""
 
     def starting_at(self, offset: int) -> Chunk:
         """Return the chunk without the records before `offset`, which must lie within its first frame."""

@@ -43,8 +43,8 @@ the destination's topics, groups and ACLs and its own status.
 """
 
 FIRST_CHECK_S = 0.05
-"""The first delay before checking again whether the mirrors have reached a new restore point. The delay
-doubles, up to half of ROUND_S.
+"""The initial delay between checks of whether the mirrors have caught up with a snapshot of the source's
+offsets. The delay doubles up to a limit.
 """
 
 CALL_TIMEOUT_S = 2.0
@@ -209,8 +209,8 @@ class Leader:
                 self._has_stored.set()
 
     async def _read_progress(self, mirrors: Mapping[str, TopicInfo]) -> dict[TopicPartition, Progress]:
-        """Return each mirror partition's high watermark and checkpoint. A partition is omitted if its high
-        watermark is unknown, or if it may have been truncated since the high watermark was read.
+        """Return each mirror partition's high watermark and saved copy progress. A partition is omitted if
+        its high watermark is unknown or a truncation may have changed it.
         """
         if not mirrors:
             return {}
@@ -243,9 +243,7 @@ class Leader:
         return status
 
     async def _watch_old_source(self) -> None:
-        """Detect producers that still write to the source of a topic that has been promoted, and log a
-        warning about them.
-        """
+        """Log a warning if producers still write to the source cluster after a topic has failed over."""
         while True:
             await self._clock.sleep(2 * ROUND_S)
             topics = [plan.source for plan in (self._plans or {}).values() if _may_grow(plan) and plan.source]
@@ -309,9 +307,8 @@ class Leader:
 
 
 def _may_grow(plan: TopicPlan) -> bool:
-    """Return whether the source topic can still receive records although its mirror has been made writable
-    and no longer copies them.
-    """
+    """Return whether a topic has failed over to the destination but is still writable in the source
+    cluster."""
     source, mirror = plan.source, plan.mirror
     if plan.state is not State.PROMOTED or source is None or mirror is None:
         return False

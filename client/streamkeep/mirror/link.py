@@ -1,8 +1,7 @@
-"""Runs one process of a mirror link.
+"""Runs one of the processes that mirror topics from one cluster to another. Together they are called a link.
 
-The link's processes form a consumer group in the destination cluster. It subscribes to the mirror topics and
-to the link's state topic. A process copies the mirror partitions that it is assigned, and the process that is
-assigned the state topic leads the link.
+The processes share the partitions by forming a consumer group in the destination cluster. The one that is
+assigned the link's state topic also coordinates the others.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ _logger = get_logger(__name__)
 
 
 async def run_link(config: LinkConfig) -> None:
-    """Connect to the clusters of a link, and run one process of the link until cancelled; see `Link.run`."""
+    """Connect to the source and destination clusters in `config`, and mirror topics until cancelled."""
     async with (
         open_source(config) as source,
         config.destination.client(request_timeout_ms=REQUEST_TIMEOUT_MS) as destination,
@@ -121,10 +120,10 @@ class Link:
         return self._state_partition in self._tasks
 
     async def run(self) -> None:
-        """Copy until cancelled, and wait out any outage of either cluster.
+        """Mirror topics until cancelled, and wait out any outage of either cluster.
 
-        Raises ClusterMismatchError if the source is not the cluster that the link copied before, and other
-        errors that retrying cannot fix, such as rejected credentials at startup.
+        Raises errors that a retry cannot fix, such as rejected credentials at startup. Raises
+        ClusterMismatchError if the existing mirrors were copied from a different cluster.
         """
         async with aclosing(self._destination) as destination:
             await self._until_reached("the destination", destination.read_topics)

@@ -32,9 +32,7 @@ class State(StrEnum):
 
 
 class TopicPlan(NamedTuple):
-    """What a link does with one topic name: its state, and the topics of that name in the source and the
-    destination.
-    """
+    """The mirroring status of one topic, with its descriptions in the source and destination clusters."""
 
     state: State
     detail: str

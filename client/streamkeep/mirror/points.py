@@ -22,7 +22,9 @@ MAX_PENDING = 16
 
 
 class PendingPoint(NamedTuple):
-    """A restore point that is not stored yet, and the wall-clock time at which the link requested it."""
+    """A snapshot of the source's offsets that the mirrors have yet to reach, and the wall-clock time at which
+    it was requested.
+    """
 
     point: RestorePoint
     asked_ms: int

@@ -62,7 +62,7 @@ def client_properties(endpoint: Endpoint) -> dict[str, Any]:
 
 
 def invalid_properties(error: KafkaException) -> LinkFileError:
-    """Return the error for properties with which librdkafka refuses to create a client."""
+    """Convert librdkafka's rejection of the client properties into a LinkFileError."""
     return LinkFileError(f"the Kafka properties are invalid: {error.args[0].str()}")
 
 
@@ -195,8 +195,8 @@ class KafkaAdmin:
         return results
 
     def _failure(self, failure: KafkaException) -> StreamkeepError:
-        """Convert a failed call's error to a StreamkeepError. A call that reaches no broker only times out,
-        so the result then reports why the connection failed.
+        """Convert a failed call's error to a StreamkeepError. For a timeout or transport error, the last
+        connection error is reported instead, if there is one.
         """
         self._client.poll(0)
         error: KafkaError = failure.args[0]

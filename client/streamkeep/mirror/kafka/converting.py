@@ -66,8 +66,8 @@ class KafkaConfig(NamedTuple):
 def chunks_of(
     records: Iterable[KafkaRecord], offset: int, end_offset: int, *, codec: Codec, now_ms: int
 ) -> Iterator[Chunk]:
-    """Convert Kafka's records to batches that together cover all offsets from `offset` to `end_offset` - 1,
-    and yield each batch as a chunk.
+    """Encode Kafka records as Streamkeep batches, and yield one `Chunk` per batch. Together they cover the
+    offsets from `offset` to `end_offset` - 1.
 
     Offsets without a record become gaps. A record without a timestamp gets `now_ms`. If a record cannot be
     stored in any batch, this yields the records before it and then raises InvalidBatchError with its offset.

@@ -119,8 +119,8 @@ class KafkaSource:
         return (await self._admin.log_starts([partition.topic_partition]))[partition.topic_partition]
 
     async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:  # noqa: ARG002
-        """Return `epoch` and an end offset that is never reached, because a whole Kafka partition is treated
-        as one leader epoch.
+        """Return `epoch` and an unreachably high end offset. A Kafka partition is treated as having a single
+        leader epoch that never ends.
         """
         return epoch, _NO_END
 

@@ -21,9 +21,7 @@ from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 
 GROUP_DELAY_S: Final = 5.0
-"""How long to wait for the source's group offsets to be committed in the destination, after the mirror link
-has recorded them.
-"""
+"""How long a check waits for consumer group offsets to be copied to the destination cluster."""
 
 _ATTEMPTS: Final = 3
 
@@ -60,7 +58,7 @@ async def has_same_records(
     partition: TopicPartition,
     point: PartitionPoint,
 ) -> bool:
-    """Return whether a partition and its mirror have the same records below a restore point.
+    """Return whether a partition and its mirror have the same records up to the offsets in `point`.
 
     The two sides are compacted independently, so for a compacted topic only each key's last value counts.
     """
@@ -102,8 +100,8 @@ async def _has_same_values(
     original = await _last_values(source.client, partition, start)
 
     def settled(values: Mapping[bytes | None, tuple[int, bytes]]) -> dict[bytes | None, tuple[int, bytes]]:
-        """Return the entries of `values` that can be compared between the clusters. This omits deleted keys,
-        and keys that the source has written at or after `point.stable_offset`.
+        """Return the entries of `values` that both clusters should agree on. This omits deleted keys, and
+        keys that the source has written since the snapshot that is being compared.
         """
         return {
             key: last
@@ -133,11 +131,10 @@ async def _last_values(
 async def group_problems(
     destination: Client, mirrors: Sequence[TopicInfo], stored: StoredPoints
 ) -> list[str]:
-    """Return a message for each group whose offsets are not being copied to the destination.
-
-    That is so if the group has members there, or if its offsets there do not soon reach the source's offsets
-    as recorded in `stored`.
+    """Return a message for each consumer group whose offsets are not being copied to the destination.
+    `stored` supplies the source's offsets to compare with.
     """
+    # A group is reported if it has members in the destination, or does not catch up in GROUP_DELAY_S.
     first = _stored_offsets(mirrors, stored)
     groups = sorted({group for group, _ in first})
     active = await groups_with_members(destination, groups)

@@ -1,7 +1,7 @@
-"""Rehearses a disaster without touching production data.
+"""Runs a disaster recovery drill without touching production data.
 
-A drill compares a link's mirrors with their source. It then takes a scratch topic, on a scratch link of its
-own, through a failover, a failback and a switchover between the two real clusters.
+A drill compares the mirrored topics with their source. It then moves a temporary topic between the two real
+clusters: a failover, a failback and a planned switchover.
 """
 
 from __future__ import annotations
@@ -40,10 +40,9 @@ from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 _PARTITIONS: Final = 2
 _CLEAN_UP_S: Final = 3.0
+# This includes waiting for the process of an interrupted drill to time out.
 _START_S: Final = 60.0
-"""How long a drill's temporary link may take to store its first restore point. It may first have to wait for
-the link process of an interrupted drill to time out.
-"""
+"""How long a disaster recovery drill waits for its temporary topic to be mirrored."""
 
 
 @dataclass(slots=True)
@@ -195,8 +194,8 @@ class _Rehearsal:
         await self._clean_up()
 
     async def _fail_over(self) -> list[int]:
-        """Stop the link while transactions are being committed, and fail over. Returns the numbers of the
-        transactions that survived.
+        """Commit numbered test transactions, stop mirroring partway through, and fail over. Returns the list
+        of transaction numbers that survived.
         """
         self._progress(f"mirroring the scratch topic {self._name}")
         await self._commit(self._source, range(3))
@@ -285,9 +284,7 @@ class _Rehearsal:
             raise MirrorOperationError(f"{when}, {topic} has the transactions {found} instead of {numbers}")
 
     async def _clean_up(self) -> None:
-        """Delete the temporary topics and groups from the source and destination clusters, including any that
-        an interrupted rehearsal has left behind.
-        """
+        """Delete the temporary topics and groups from both clusters, including any left by an earlier run."""
         state = state_name(self._config.name)
         names = (self._name, diverged_topic(self._name), state)
         for client in (self._source, self._destination):

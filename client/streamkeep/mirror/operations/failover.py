@@ -99,8 +99,8 @@ async def failover(
 
 
 class _Plan(NamedTuple):
-    """The plan for making one mirror partition writable. `branch` is the offset, with the source's leader
-    epoch, at which the partition's log stops following the source's.
+    """The plan for making one mirror partition writable. `branch` says where its log diverges from the
+    source's.
     """
 
     change: PartitionChange
@@ -130,7 +130,9 @@ class Promotion:
             await self._commit_offsets(uncut, state, dry_run=True)
 
     async def run(self, mirrors: Sequence[TopicInfo], skip: int) -> None:
-        """Truncate the mirrors, abort their open transactions, skip `skip` offsets and make them writable."""
+        """Truncate the mirrors, abort their open transactions and make them writable. Each log leaves a gap
+        of `skip` offsets, to avoid reusing those of records that were never copied.
+        """
         cut = [each for each in mirrors if plans.is_cut(each)]
         if uncut := self._uncut(mirrors):
             await self._checked_state(uncut)
@@ -156,11 +158,10 @@ class Promotion:
     async def prepare(
         self, promoting: Sequence[TopicInfo], state: LinkState, next_state: TopicState.ValueType
     ) -> list[MirrorChange]:
-        """Save the records that will be truncated from the mirrors, and commit the groups' offsets. Returns
-        the metadata changes that truncate the mirrors and put them into `next_state`.
-
-        `next_state` may be writable only if the mirrors need no truncation and have no open transaction.
+        """Copy the records that will be truncated to `<topic>.diverged`, and commit the groups' offsets.
+        Returns the metadata changes that truncate the mirrors and put them into `next_state`.
         """
+        # Callers pass TOPIC_WRITABLE only if there is nothing to truncate and no open transaction.
         planned = await self._plan(promoting, state, await self._log_ends(promoting), saves=True)
         await self._commit_offsets(promoting, state, dry_run=False)
         changes = [change_to(next_state, each) for each in promoting]
@@ -217,8 +218,8 @@ class Promotion:
         *,
         saves: bool,
     ) -> dict[TopicPartition, _Plan]:
-        """Decide where each partition is truncated. If `saves` is true, also save the committed records that
-        this removes in `<topic>.diverged`.
+        """Decide where to truncate each partition. With `saves`, also copy the committed records that would
+        be lost to `<topic>.diverged`.
         """
         partitions = plans.partitions_in(mirrors)
         checkpoints = await read_checkpoints(self._client, self._link, state, mirrors)
@@ -284,10 +285,10 @@ class Promotion:
         report.groups, report.active_groups = sorted(set(groups).difference(active, failed)), active
 
     async def _close_logs(self, cut: Sequence[TopicInfo], skip: int) -> dict[TopicPartition, int]:
-        """Abort the open transactions in each partition of `cut`, the topics that were just truncated, and
-        return the final log end offsets.
+        """Abort the open transactions in the just-truncated topics `cut`, and return the final log end
+        offsets.
 
-        Each log is advanced by `skip` unused offsets, so that new records do not reuse those of lost ones.
+        Each log also skips `skip` offsets, to avoid reusing offsets that the source gave to uncopied records.
         """
         partitions = plans.partitions_in(cut)
         branches = {
@@ -324,13 +325,13 @@ async def _read_state(client: Client, link: str, *, is_final: bool) -> LinkState
 
 
 async def _first_lost(logs: LogReader, partition: TopicPartition, point_offset: int, end_offset: int) -> int:
-    """Return the offset at which a failover truncates a partition: that of the first commit marker or
-    compacted batch from `point_offset` on, or else the log end.
+    """Return the offset at which a failover truncates a partition: the first commit marker or compacted batch
+    at or after `point_offset`, or else the log end.
 
-    The partitions are consistent with each other only up to their `point_offset`. A later marker could commit
-    a transaction that other partitions have not received. A compacted batch could hold records of such a
-    transaction, and they can no longer be aborted.
+    `point_offset` is the last offset at which all partitions are known to be consistent.
     """
+    # A later marker could commit a transaction that other partitions have not received. A compacted batch
+    # could hold records of such a transaction, which an abort marker would no longer undo.
     async with aclosing(logs.frames(partition, point_offset, end_offset)) as frames:
         async for header, _ in frames:
             if is_commit_marker(header) or header.leader_flags & COMPACTED:

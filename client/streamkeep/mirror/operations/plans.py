@@ -64,7 +64,7 @@ class Report:
     point_time_ms: int | None = None
     """When the source took the restore point that the operation uses, in ms since 1970-01-01 UTC."""
     groups: list[str] = field(default_factory=list)
-    """The groups whose offsets are set to those of the restore point."""
+    """The consumer groups whose offsets are copied from the source cluster."""
     active_groups: list[str] = field(default_factory=list)
     """The groups whose offsets are left alone, because they have members in the destination cluster."""
     pause_ms: int | None = None
@@ -73,9 +73,7 @@ class Report:
 
     @property
     def saved_records(self) -> int:
-        """The number of committed records that the operation saves in `<topic>.diverged` before truncating
-        their topics.
-        """
+        """The total number of committed records that are copied to `<topic>.diverged` before truncation."""
         return sum(each.saved_records for each in self.partitions)
 
 
@@ -118,9 +116,8 @@ def is_cut(mirror: TopicInfo) -> bool:
 
 
 def point_to_keep(stored: StoredPoint | None, mirror: TopicInfo, partition: int) -> PartitionPoint | None:
-    """Return the partition's offsets in the stored restore point, or None if it has no valid restore point.
-
-    A partition that was added after the restore point was taken counts as empty at that time.
+    """Return the partition's entry in `stored`, a snapshot of the source's offsets, or None if there is no
+    valid entry. A partition that is newer than the snapshot counts as empty.
     """
     if stored is not None and partition >= len(stored.point.topics[0].partitions):
         return PartitionPoint()
@@ -141,11 +138,11 @@ def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
 def plan_failback(
     sources: Mapping[str, TopicInfo], promoted: Collection[TopicInfo], *, is_whole_link: bool
 ) -> tuple[list[tuple[TopicInfo, TopicInfo]], Report]:
-    """Plan a failback. Returns a list of pairs and a report for the user. Each pair is a source topic that
-    must become a mirror, and the topic in `promoted` that it will copy.
+    """Plan the reversal of mirroring after a failover. Returns (topic, topic that it will mirror) pairs and a
+    report for the user.
 
-    `sources` has the source cluster's topics by name. Raises MirrorOperationError if one of them cannot
-    become a mirror.
+    `sources` has the original cluster's topics by name, and `promoted` has the topics that took over. Raises
+    MirrorOperationError if a pair cannot be reversed.
     """
     report, pairs = Report(), []
     for topic in promoted:
@@ -185,7 +182,9 @@ def plan_failover(selected: Collection[TopicInfo]) -> tuple[list[TopicInfo], Rep
 
 
 def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
-    """Raise MirrorOperationError unless the topic `source` can become a mirror of its promoted copy."""
+    """Raise MirrorOperationError unless mirroring can be reversed, so that `source` copies its former mirror
+    `promoted`. The former mirror must have taken over from `source` and have all of its partitions.
+    """
     if promoted.mirror.state != TOPIC_WRITABLE:
         raise MirrorOperationError(
             f"topic {promoted.name} is in the state {state_name(promoted.mirror.state)} in the destination "
@@ -207,7 +206,7 @@ def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
 
 
 def uncopied_warnings(state: LinkState, mirrors: Iterable[TopicInfo], *, is_whole_link: bool) -> list[str]:
-    """Return a failover's warnings about the topics that the link was not copying when it last reported."""
+    """Return warnings for the user about topics that were not being mirrored before a failover."""
     names, reported = {each.name for each in mirrors}, state.status.topics
     stale = [each for each in reported if each.topic in names and each.state in _NOT_COPYING]
     absent = [each for each in reported if each.topic not in names and each.state in _WITHOUT_MIRROR]
@@ -222,10 +221,8 @@ def uncopied_warnings(state: LinkState, mirrors: Iterable[TopicInfo], *, is_whol
 
 
 def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:
-    """Return whether `stored`, a snapshot of a source topic's offsets, has the topic's final end offsets.
-
-    `frozen` describes the topic after it was closed to writes. The snapshot must have been taken after that,
-    with no transaction open.
+    """Return whether the offset snapshot `stored` is final: it was taken after the source topic `frozen` was
+    closed to writes, and with no transaction open.
     """
     points = () if stored is None else stored.point.topics[0].partitions
     return len(points) == len(frozen.partitions) and all(
@@ -235,7 +232,7 @@ def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:
 
 
 def ends_of(stored: Iterable[StoredPoint | None]) -> dict[TopicPartition, int]:
-    """Return the end offset of each partition in the stored restore points."""
+    """Return each partition's end offset from these saved snapshots of the source's offsets."""
     points = (each.point for each in stored if each is not None)
     return {each: partition.end_offset for point in points for each, partition in partitions_of(point)}
 
@@ -258,9 +255,10 @@ def cut_label(operation: str, topic: TopicInfo) -> str:
 
 
 def plan_switchover(sources: Mapping[str, TopicInfo], mirrors: Collection[TopicInfo]) -> list[TopicInfo]:
-    """Return those of the destination's topics that a switchover has yet to move, or to finish moving.
+    """Return the topics in `mirrors` whose switchover is not complete yet.
 
-    `sources` has the source cluster's topics by name. Raises MirrorOperationError if a topic cannot be moved.
+    `sources` has the source cluster's topics by name. Raises MirrorOperationError if a topic cannot be
+    switched over.
     """
     check_not_cut(mirrors)
     moving = []
@@ -281,8 +279,8 @@ def plan_switchover(sources: Mapping[str, TopicInfo], mirrors: Collection[TopicI
 
 
 def check_promoted(source: TopicInfo, promoted: TopicInfo) -> None:
-    """Raise MirrorOperationError unless `promoted`, the former mirror of `source`, was made writable by a
-    switchover rather than a failover. `source` must still be closed to writes.
+    """Raise MirrorOperationError unless `promoted` took over from `source` in a planned switchover, and
+    `source` is still closed to writes.
     """
     ends = {each.partition: each.offset for each in promoted.mirror.promotions}
     is_exact = all(ends.get(each.partition) == each.offset for each in promoted.mirror.branches)
@@ -314,8 +312,8 @@ def plan_cancellation(
 
 
 def check_not_promoted(mirrors: Iterable[TopicInfo]) -> None:
-    """Raise MirrorOperationError if one of these topics is already promoted or truncated by a failover, so
-    that its link cannot resume copying it.
+    """Raise MirrorOperationError if it is too late to resume mirroring, because a topic has already been made
+    writable or truncated by a failover.
     """
     if late := [each.name for each in mirrors if each.mirror.state not in MIRROR_STATES or is_cut(each)]:
         raise _too_late(late)
@@ -338,10 +336,10 @@ def check_not_cut(mirrors: Iterable[TopicInfo]) -> None:
 
 
 def check_complete(frozen: Iterable[TopicInfo], promoting: Iterable[TopicInfo], state: LinkState) -> None:
-    """Check that a switchover can finish without losing records, or raise MirrorOperationError.
+    """Raise MirrorOperationError unless a switchover can finish without losing records.
 
-    `frozen` has the source topics, which are closed to writes, and `promoting` has their mirrors. Each mirror
-    must still be in the state `promoting`, and `state` must show that it has all of its source's records.
+    `frozen` lists the source topics, now closed to writes, and `promoting` lists their mirrors. `state` is
+    the saved mirroring progress, which must show that every record has been copied.
     """
     sources = {each.name: each for each in frozen}
     for mirror in promoting:
@@ -359,8 +357,9 @@ def check_complete(frozen: Iterable[TopicInfo], promoting: Iterable[TopicInfo], 
 
 
 def positions_of(point: RestorePoint, config: LinkConfig) -> dict[str, Positions]:
-    """Return each topic's end offsets in a restore point, and the offsets of the groups that a link
-    copies."""
+    """Return, by topic, the end offsets and committed offsets in the snapshot `point`. Only the groups that
+    `config` selects are included.
+    """
     positions: dict[str, Positions] = {each.topic: {} for each in point.topics}
     for (topic, number), partition in partitions_of(point):
         positions[topic]["", number] = partition.end_offset

@@ -190,7 +190,9 @@ async def groups_with_members(client: Client, groups: Collection[str]) -> list[s
 
 
 class StoredPoints:
-    """Follows the restore points that a link stores in its destination. Use it with `async with`."""
+    """Reads the snapshots of the source's offsets that mirroring saves in the destination cluster. Use it
+    with `async with`.
+    """
 
     def __init__(self, destination: Client, link: str) -> None:
         self.state = LinkState()
@@ -213,8 +215,8 @@ class StoredPoints:
     async def wait(
         self, mirrors: Sequence[TopicInfo], is_behind: Callable[[TopicInfo], bool], timeout_s: float
     ) -> None:
-        """Keep reading the mirror link's state topic until `is_behind`, which should consult `self.state`, is
-        false for every mirror. Raises MirrorOperationError after `timeout_s`.
+        """Keep reloading the saved mirroring progress until `is_behind` is false for every mirror. Raises
+        MirrorOperationError after `timeout_s`.
         """
         deadline_s = self._clock.monotonic() + timeout_s
         await self.read()

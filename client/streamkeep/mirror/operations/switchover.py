@@ -260,7 +260,8 @@ async def _plan_from_kafka(
 ) -> tuple[list[TopicInfo], Report]:
     """Return the mirrors that a switchover from Kafka must make writable, and the switchover's report.
 
-    Raises MirrorOperationError if `topics` is empty, meaning the whole link, and a Kafka topic has no mirror.
+    An empty `topics` selects all topics. In that case, a Kafka topic without a mirror raises
+    MirrorOperationError.
     """
     selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
     mirrors, report = plans.plan_failover(selected)
@@ -278,7 +279,8 @@ async def _wait_for_positions(
     mirrors: Sequence[TopicInfo],
     wanted: Mapping[str, plans.Positions],
 ) -> LinkState:
-    """Wait until the link has stored a restore point with exactly these offsets, and return its state."""
+    """Wait until mirroring has reached exactly the offsets in `wanted`, and return the saved mirroring
+    state."""
 
     def is_behind(mirror: TopicInfo) -> bool:
         point = stored.state.point_of(mirror)
