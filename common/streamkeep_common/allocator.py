@@ -13,9 +13,6 @@ _THRESHOLD_BYTES = 16 * MIB
 
 
 def keep_freed_memory() -> None:
-    """Make glibc keep up to 32 MiB of freed memory for reuse. Call it once in a process that handles batches.
-
-    It works by allocating and freeing one 16 MiB block, which is never touched and so uses no physical
-    memory.
-    """
+    """Make glibc keep up to 32 MiB of freed memory for reuse. Call it once per process."""
+    # glibc keeps twice the size of the largest block freed. This untouched block uses no physical memory.
     bytes(_THRESHOLD_BYTES)

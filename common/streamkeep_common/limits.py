@@ -80,8 +80,10 @@ MAX_TRANSACTIONAL_ID = 249
 """The maximum length of a transactional id, in characters."""
 
 MAX_PRODUCER_EPOCH = 2**31 - 1
-"""The largest producer epoch. Only a transaction marker may use it; the producer then gets a new producer
-id."""
+"""The largest producer epoch, which is reserved for transaction markers.
+
+A producer that runs out of epochs gets a new producer id.
+"""
 
 MAX_TRANSACTION_PARTITIONS = 10_000
 """The maximum number of partitions that one transaction may write to."""

@@ -46,12 +46,12 @@ def read_only_error(topic: str, mirror: MirrorRecord) -> ReadOnlyTopicError:
     peer = f"cluster {mirror.peer_cluster_id}" if mirror.peer_cluster_id else "another cluster"
     if mirror.state == TOPIC_FROZEN:
         return ReadOnlyTopicError(
-            f"topic {topic} is frozen, because mirror link {mirror.link} is moving its writers to {peer}",
+            f"topic {topic} is frozen (read-only) while mirror link {mirror.link} moves producers to {peer}",
             advice="Restart the client with that cluster's bootstrap address once the move has finished.",
         )
     if mirror.state == TOPIC_PROMOTING:
         return ReadOnlyTopicError(
-            f"topic {topic} is a mirror of {peer} that a failover of link {mirror.link} is making writable",
+            f"topic {topic} is read-only until mirror link {mirror.link} has failed over from {peer}",
             advice="Wait for the failover to finish, or run it again if it was interrupted.",
         )
     return ReadOnlyTopicError(

@@ -1,8 +1,7 @@
-"""Maps keys to partitions as Kafka's Java client does, so that a key lands where users expect.
+"""Maps keys to partitions in the same way as Kafka's clients.
 
-The hash is MurmurHash2 (Austin Appleby, 32 bits) with Kafka's seed. A native implementation is used if it is
-installed (`streamkeep[fast]`); the Python code here is equivalent. CRC32 is for topics shared with librdkafka
-clients.
+Two hashes are available: MurmurHash2 (by Austin Appleby) matches the Java client, and CRC32 matches
+librdkafka. Installing `streamkeep[fast]` provides a faster, native MurmurHash2.
 """
 
 from __future__ import annotations
@@ -50,8 +49,10 @@ murmur2 = _choose()
 
 
 Partitioner = Literal["murmur2", "crc32"]
-"""How keys are hashed: like Kafka's Java client, aiokafka and kafka-python by default, or like librdkafka
-(`consistent_random`), and therefore confluent-kafka and kcat.
+"""The hash that maps a key to a partition.
+
+"murmur2" matches Kafka's Java client, aiokafka and kafka-python. "crc32" matches librdkafka, confluent-kafka
+and kcat.
 """
 
 

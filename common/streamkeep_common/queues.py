@@ -12,8 +12,9 @@ PROTOCOL_TYPE = "queue"
 """The protocol type under which a queue is listed among the groups."""
 
 DEAD_LETTERS = -1
-"""The partition number by which a work queue refers to partition 0 of its dead-letter topic. It is negative
-so that it cannot clash with a partition of the queue's main topic.
+"""The partition number that stands for a work queue's dead-letter topic.
+
+A queue identifies records by partition and offset alone, so -1 means partition 0 of that topic.
 """
 
 MAX_HELD = 20_000
@@ -44,9 +45,7 @@ def queue_definition(
     try:
         check_definition(definition)
     except (InvalidRequestError, InvalidTopicNameError) as error:
-        raise ValueError(
-            f"queue {queue!r} cannot use its topic or its dead-letter topic: {error.message}"
-        ) from None
+        raise ValueError(f"queue {queue!r} has an invalid definition: {error.message}") from None
     return definition
 
 

@@ -128,9 +128,7 @@ class RecordNetwork:
         return int(address.rpartition(":")[2])
 
     def is_plain(self, method: StreamMethod[Any, Any], address: str) -> bool:
-        """Return whether to try a direct TCP connection, rather than gRPC, for this RPC and broker
-        address.
-        """
+        """Return whether to try sending this RPC to `address` directly over TCP, without gRPC."""
         avoided_until_s = self._avoided_until_s.get(address, 0.0)
         return method in self._streams and asyncio.get_running_loop().time() >= avoided_until_s
 

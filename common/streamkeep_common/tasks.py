@@ -107,7 +107,7 @@ class BackgroundTasks:
         self._has_ended = False
 
     def spawn(self, work: Callable[[], Awaitable[None]]) -> None:
-        """Start a task. After `cancel` this does nothing, because other coroutines may still call it then."""
+        """Start a task that runs `work`. Does nothing once `cancel` has been called."""
         if self._has_ended:
             return
         task = start_task(self._watched(work))
@@ -133,16 +133,14 @@ class BackgroundTasks:
 
 
 class AutoResetEvent:
-    """An event for a single waiter. It stays set until a `wait` returns, and is then cleared.
-
-    Streams wait once for every message, so consecutive waits share a timer instead of creating one each.
-    """
+    """An event for a single waiter. It stays set until a `wait` returns, and is then cleared."""
 
     __slots__ = ("_deadline_s", "_is_set", "_timer", "_timer_s", "_waiter")
 
     def __init__(self) -> None:
         self._is_set = False
         self._waiter: asyncio.Future[None] | None = None
+        # Consecutive waits share this timeout timer, because streams wait once for every message.
         self._timer: asyncio.TimerHandle | None = None
         self._deadline_s = self._timer_s = math.inf
 

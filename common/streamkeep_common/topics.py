@@ -28,7 +28,7 @@ TRANSACTIONS_TOPIC = "__transaction_state"
 TRANSACTIONS_PARTITIONS = 16
 """The partition count of the transactions topic.
 
-It can never change, as each id's partition depends on it.
+It can never change, because transactional ids are hashed to these partitions.
 """
 
 _ALLOWED = re.compile(r"[a-zA-Z0-9._-]+")
@@ -39,7 +39,9 @@ def check_topic_name(name: str) -> None:
     if not name:
         raise InvalidTopicNameError("a topic name cannot be empty")
     if len(name) > MAX_TOPIC_NAME:
-        raise InvalidTopicNameError(f"the topic name '{name[:40]}...' has {len(name)} characters")
+        raise InvalidTopicNameError(
+            f"the topic name '{name[:40]}...' has {len(name)} characters, which is too many"
+        )
     if name in (".", ".."):
         raise InvalidTopicNameError(f"a topic cannot be called '{name}'")
     if _ALLOWED.fullmatch(name) is None:

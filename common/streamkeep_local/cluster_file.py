@@ -78,7 +78,9 @@ def decode(text: str) -> list[ProcessRecord]:
     try:
         content = json.loads(text)
         if content["layout"] != _LAYOUT:
-            raise ClusterFileError(f"unknown layout version {content['layout']}")
+            raise ClusterFileError(
+                f"unknown layout version {content['layout']}: use the Streamkeep release that wrote the file"
+            )
         return [_record(fields) for fields in content["processes"]]
     except (ValueError, KeyError, TypeError) as error:
         raise ClusterFileError(str(error)) from error

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 LOG = "; its log"
-"""The text in an error message that ends the reason and begins the reference to a log file. It lets that
-reference be cut off, because the file may no longer exist when the error is shown.
+"""The words that introduce a log file's path in an error message, as in "...; its log is PATH".
+
+The message can be cut here if the file may no longer exist.
 """
 
 

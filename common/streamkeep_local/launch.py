@@ -83,7 +83,7 @@ async def _read_ready_line(ready_fd: int, log: Path, log_start: int) -> None:
 
 
 def _last_log_line(log: Path, log_start: int) -> str:
-    """Return the last line logged after byte `log_start`. A JSON line is reduced to its event and error."""
+    """Return the last line logged after byte `log_start`, in a form suitable for an error message."""
     try:
         with log.open("rb") as file:
             end = file.seek(0, os.SEEK_END)

@@ -164,12 +164,12 @@ def first_port(known_ports: Mapping[str, int]) -> int:
 def default_kafka_ports(plan: ClusterPlan, known_ports: Mapping[str, int]) -> list[int | None]:
     """Return the brokers' Kafka ports for a cluster that is started without any port option.
 
-    A cluster that has had Kafka ports keeps them. One that has not gets ports from 9092 up only if it runs on
-    Streamkeep's default ports, so that several clusters on one machine do not compete for 9092. Any other
-    cluster gets the ports already in `plan`.
+    Ports from an earlier run are reused. Otherwise they count up from 9092 if the cluster uses Streamkeep's
+    default ports, and come from `plan` if it does not.
     """
     if plan.brokers[0].kafka_name in known_ports:
         return [known_ports.get(broker.kafka_name, 0) for broker in plan.brokers]
+    # Several clusters on one machine must not compete for 9092.
     is_default = first_port(known_ports) == COORDINATOR_PORT
     return (plan.with_kafka(KAFKA_PORT) if is_default else plan).kafka_ports
 
@@ -185,7 +185,7 @@ def coordinator_count(asked: int | None, present: Sequence[int]) -> int:
         return there or DEFAULT_COORDINATORS
     if 2 * asked <= there:
         raise ValueError(
-            f"{asked} of the {there} existing coordinators cannot form a quorum: start at least "
+            f"the cluster has {there} coordinators, so {asked} cannot form a quorum: start at least "
             f"{there // 2 + 1}"
         )
     return asked

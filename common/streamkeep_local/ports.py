@@ -43,9 +43,8 @@ def settled(plan: ClusterPlan, rng: random.Random) -> ClusterPlan:
 def without_taken_kafka_ports(plan: ClusterPlan) -> ClusterPlan:
     """Return a copy of the plan that avoids the Kafka ports that are already in use.
 
-    If the first broker's Kafka port is in use, all Kafka listeners are dropped, because clients are
-    configured with that port. If another broker's is in use, it is set to 0 so that a free port is picked
-    later. Clients learn those ports from the metadata.
+    A busy port becomes 0, meaning any free port. If the first broker's port is busy, all Kafka listeners are
+    dropped instead, because clients bootstrap from that port.
     """
     native = {server.port for server in plan.servers}
     in_use = {port for port in plan.kafka_ports if port and (port in native or is_port_taken(port))}

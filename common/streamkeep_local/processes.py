@@ -31,15 +31,13 @@ class Spawned:
 
 
 def spawn_python(arguments: Sequence[str], log: Path) -> Spawned:
-    """Start this interpreter in a new session, with empty stdin and with stderr appended to `log`.
-
-    -P keeps a file such as `random.py` in the working directory from shadowing a module.
-    """
+    """Start this interpreter in a new session, with empty stdin and with stderr appended to `log`."""
     log.parent.mkdir(parents=True, exist_ok=True)
     reading, writing = os.pipe()
     log_flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
     try:
         pid = _spawn_detached(
+            # -P keeps a file such as random.py in the working directory from shadowing a module.
             [sys.executable, "-P", *arguments],
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
@@ -104,7 +102,7 @@ def state_of(record: ProcessRecord) -> ProcessState:
 
 
 class Handle:
-    """A handle to one verified process. Signals and waits can never reach a different process."""
+    """A handle for signalling and awaiting one process. It is safe even if the pid is reused."""
 
     def __init__(self, record: ProcessRecord, pidfd: int) -> None:
         self.record = record

@@ -26,10 +26,10 @@ REFUSALS_PER_S = 20
 Further denials are only counted, so that a client cannot flood the audit log.
 """
 MAX_ANONYMOUS_HOSTS = 20
-"""Limits how many anonymous hosts get their own allowance of logged denials.
+"""Limits audit logging during a flood of denied requests.
 
-Once this many callers (pairs of principal and host) have been denied in one second, all further anonymous
-hosts share a single allowance.
+Once this many callers have been denied in one second, any further anonymous callers are rate-limited
+together, as if they were one caller.
 """
 
 MAX_TEXT = 1_000
@@ -75,15 +75,14 @@ class AuditLog:
     ) -> None:
         """Write an audit event for an administrative call and its outcome.
 
-        `response` is None if the call failed or was cancelled; such a call may still have taken effect.
-        `image` is the cluster metadata from before the call, so it can name the topics that the call deleted
-        by id.
+        `response` is None if the outcome is unknown. `image` is the cluster metadata from before the call.
         """
         outcome = "unknown" if response is None else ",".join(sorted(set(_error_codes(response)))) or "ok"
         fields = {
             "allowed": True,
             "rule": "; ".join(rules),
             "request": _request_fields(request),
+            # The earlier metadata still has the names of any topics that the call deleted.
             "topics": sorted(
                 {image.topics[each].name for each in _topic_ids(request) if each in image.topics}
             ),

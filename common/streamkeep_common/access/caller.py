@@ -18,8 +18,8 @@ Refusal = StreamkeepError | None
 class Policy:
     """Provides the authorizer for a server's current ACLs.
 
-    Until `is_loaded` returns true, the authorizer has no ACLs, so it allows only `super_users`. The reason is
-    that the server's metadata (`image`) may still contain ACLs that have since been removed.
+    `image` returns the cluster metadata, which may hold outdated ACLs until `is_loaded` returns true. Until
+    then, only `super_users` are allowed.
     """
 
     def __init__(
@@ -100,9 +100,7 @@ class Caller:
     def check_topic_id(self, operation: str, topic_id: bytes) -> Refusal:
         """Return the error for a denied operation on the topic with this id, or None if it is allowed.
 
-        A topic that the caller may not describe is reported as missing, unless the caller was already allowed
-        to use it on this stream. An id that this server does not know is also reported as missing. Otherwise
-        the topic could be created between this check and the handler, and be used without any check.
+        An unknown id gives UnknownTopicError. So does a topic whose existence is hidden from the caller.
         """
         topic = self.policy.image().topics.get(topic_id)
         if topic is not None:
@@ -111,6 +109,7 @@ class Caller:
                 self._used_topics.add(topic_id)
             if topic_id in self._used_topics or self.sees_topic(topic.name):
                 return refusal
+        # An unknown id must not pass: its topic could be created before the handler runs.
         return UnknownTopicError(f"there is no topic with id {topic_id[:ID_BYTES].hex()}")
 
     def refuse(self, reason: str) -> AuthorizationFailedError:

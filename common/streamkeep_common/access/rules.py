@@ -14,7 +14,7 @@ from streamkeep_common.errors import to_proto
 from streamkeep_common.seams import RpcError, Status, StreamMethod, UnaryMethod
 
 MAX_ITEMS = 10_000
-"""The most items to authorize in one request. Larger requests are rejected, as no handler accepts them."""
+"""The most items that one request may contain. A larger request is rejected before they are authorized."""
 
 _ITEMS_PER_TURN = 1_000
 

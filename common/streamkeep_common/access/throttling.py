@@ -1,4 +1,4 @@
-"""Enforces quotas by delaying clients. Streams continue to send heartbeats while they wait."""
+"""Enforces quotas by delaying clients. A delayed streaming RPC still sends its heartbeats."""
 
 from __future__ import annotations
 
@@ -30,10 +30,9 @@ COMMIT_BYTES = "commit_bytes_per_s"
 separately. Otherwise a client's throttled producers could delay its commits until its consumers time out."""
 
 _EXCESS_TURNS_PER_S = 1
-"""The request rate for a client's streams beyond its connection quota: this many a second, in total.
+"""The total requests per second allowed on the streaming RPCs that exceed a client's connection quota.
 
-Such streams are slowed rather than stopped, because a program that needs two streams could otherwise
-deadlock.
+It is above zero so that a client that needs two RPCs at once does not hang.
 """
 
 

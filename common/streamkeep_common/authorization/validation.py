@@ -92,7 +92,7 @@ def check_verifier(verifier: ScramVerifier, key_bytes: int = 32) -> None:
         and len(verifier.stored_key) == len(verifier.server_key) == key_bytes
     ):
         raise ValueError(
-            "a verifier must have 16 to 64 bytes of salt, 4096 to 100000 iterations and keys of "
+            "SCRAM credentials must have 16 to 64 bytes of salt, 4096 to 100000 iterations and keys of "
             f"{key_bytes} bytes"
         )
     if verifier.sha512 is not None:

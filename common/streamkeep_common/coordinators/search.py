@@ -173,15 +173,14 @@ class Search(Generic[T]):
     # --- questions ---
 
     def _ask_next(self, now_s: float) -> list[T]:
-        """Send the request to the next coordinator, unless a recent attempt may still get a prompt response.
+        """Send the request to the next coordinator, unless an earlier attempt may still be answered soon.
 
-        Normally returns an empty list, meaning that the search goes on. Once every coordinator has been
-        tried, it may instead return a list of one response, which was set aside earlier in the hope of a
-        better one.
+        Returns an empty list while the search goes on, or a list of one response when it is over.
         """
         while not self._is_waiting(now_s):
             address = self._round.next()
             if address is None:
+                # All coordinators were tried, so settle for a response that was set aside, if any.
                 return self._fallback or self._end_round(now_s)
             self._begin(address)
         return []

@@ -121,7 +121,7 @@ def _quorum(edit: ImageEdit, record: QuorumRecord) -> None:
     if ids != sorted(set(ids)) or not any(member.voter for member in record.members):
         raise InvalidEditError(f"members {ids} must be unique, sorted by id, and include a voter")
     if any(len(member.directory_id) != ID_BYTES for member in record.members):
-        raise InvalidEditError(f"directory ids of members must have {ID_BYTES} bytes")
+        raise InvalidEditError(f"the data directory id of each quorum member must have {ID_BYTES} bytes")
     is_recovered = edit.quorum is not None and record.cluster_epoch > edit.quorum.cluster_epoch
     if is_recovered and edit.feature_level >= MIN_FEATURE_LEVEL:  # lower levels left the epochs unchanged
         edit.raise_epochs(LOST_EPOCHS)
@@ -215,10 +215,7 @@ def _image(draft: TopicDraft, record: PartitionRecord) -> PartitionImage:
 
 
 def _partition_change(edit: ImageEdit, record: PartitionChangeRecord) -> None:
-    """Apply the partition change record of feature level 1.
-
-    Later levels write PartitionChangesRecord instead.
-    """
+    """Apply a change to one partition's leader and ISR, stored in the old format of feature level 1."""
     draft = edit.draft(record.topic_id)
     _set_leader_and_isr(
         draft, record.partition, _leader_and_isr(record), record.leader_epoch, record.partition_epoch
@@ -240,7 +237,7 @@ def _partition_changes(edit: ImageEdit, record: PartitionChangesRecord) -> None:
             _set_leader_and_isr(draft, number, standings[at], leader_epoch, partition_epoch)
     except (ValueError, IndexError):
         raise InvalidEditError(
-            f"the columns of the partition changes for {draft.name} are inconsistent"
+            f"the metadata record that changes partitions of topic {draft.name} is malformed"
         ) from None
 
 
@@ -302,7 +299,8 @@ def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
     draft = edit.draft(record.topic_id)
     if draft.mirror is not None and record.version != draft.mirror.version + 1:
         raise InvalidEditError(
-            f"the mirror version of {draft.name} cannot go from {draft.mirror.version} to {record.version}"
+            f"a change to the mirroring state of topic {draft.name} is out of order: version "
+            f"{record.version} cannot follow version {draft.mirror.version}"
         )
     draft.mirror = MirrorRecord()  # a copy, because a submessage would keep the whole entry in memory
     draft.mirror.CopyFrom(record)

@@ -20,10 +20,7 @@ class InvalidEditError(Exception):
 
 
 class TopicDraft:
-    """A mutable copy of a topic's metadata. `changed` holds the numbers of new and changed partitions.
-
-    Settings are copied on their first change, because most drafts change only partitions.
-    """
+    """A mutable copy of a topic's metadata. `changed` holds the indexes of new and changed partitions."""
 
     __slots__ = ("_settings", "changed", "mirror", "name", "partitions", "topic_id", "was")
 
@@ -34,6 +31,7 @@ class TopicDraft:
         self.partitions = list(topic.partitions)
         self.mirror = topic.mirror
         self.changed: dict[int, None] = {}
+        # Copied on the first change, because most drafts change only partitions.
         self._settings: dict[str, str] | None = None
 
     @property
@@ -177,15 +175,15 @@ class ImageEdit:
                     draft.put(known._replace(leader_epoch=epochs[0], partition_epoch=epochs[1]))
 
     def finish_topics(self, similar: ClusterImage, *, keep: int) -> None:
-        """Convert the edited topics to their immutable form early, to save memory while a snapshot loads.
+        """Make all but the newest `keep` edited topics immutable, to save memory while a snapshot loads.
 
-        The `keep` most recently started topics stay mutable. The converted topics are left out of the delta
-        that `finish` returns. If the earlier image `similar` has an equal topic, that object is reused.
+        `finish` will not report these topics as changed.
         """
         while len(self._drafts) > keep:
             draft = self._drafts.pop(next(iter(self._drafts)))
             draft.count_into(self._counts)
             topic = draft.freeze()
+            # Share the object with the earlier image if the topic is the same there.
             known = similar.topics.get(draft.topic_id)
             self._topics.set(draft.topic_id, known if known is not None and known == topic else topic)
 

@@ -69,22 +69,18 @@ class PartitionImage(NamedTuple):
     def holders(self) -> frozenset[int]:
         """The replicas that may have every acknowledged record.
 
-        They are the in-sync replicas (ISR), the eligible leader replicas (ELR, KIP-966), and `last_members`,
-        which lists the replicas that were last in the ISR or ELR when both became empty.
+        These are the in-sync replicas and the eligible leader replicas (KIP-966). If there are none, they are
+        the replicas that most recently had either role.
         """
         return frozenset(self.isr + self.elr + self.last_members)
 
     @property
     def is_at_target(self) -> bool:
-        """Whether the partition's reassignment can complete with the current in-sync replicas (ISR).
-
-        It can if all target replicas are in the ISR. It also can if the ISR is not empty, contains every
-        replica being added, and completing would remove no replica that is in the ISR, the ELR (KIP-966) or,
-        when both are empty, was last in them.
-        """
+        """Whether enough replicas are in sync for the partition's reassignment to complete."""
         isr, target = set(self.isr), set(self.target_replicas)
         if isr.issuperset(target):
             return True
+        # A retained replica may lag, provided that no possibly complete replica is being removed.
         return bool(isr) and isr.issuperset(self.adding_replicas) and self.holders <= target
 
     def required_isr(self, min_insync_replicas: int) -> int:
@@ -103,11 +99,10 @@ class PartitionImage(NamedTuple):
 
 
 class TopicImage(NamedTuple):
-    """One topic. `partitions[n]` is partition n, and `settings` holds only the overrides.
+    """One topic's metadata. `partitions[n]` is partition n, and `settings` holds only the overrides.
 
-    An `internal` topic stores the cluster's own state. `mirror` is the topic's cross-cluster mirroring state,
-    which must not be modified. It is None unless the topic has been a copy of another cluster's topic, or has
-    been frozen (made read-only).
+    An `internal` topic stores the cluster's own state. `mirror` is None unless the topic has taken part in
+    cross-cluster mirroring.
     """
 
     topic_id: bytes
@@ -115,6 +110,7 @@ class TopicImage(NamedTuple):
     partitions: tuple[PartitionImage, ...] = ()
     settings: Mapping[str, str] = {}
     internal: bool = False
+    # This protobuf message is shared between images, so never modify it.
     mirror: MirrorRecord | None = None
 
     @property

@@ -1,8 +1,7 @@
-"""Keeps the counts in the cluster metadata image up to date while the image is edited.
+"""Keeps the partition and replica counts in the cluster metadata up to date.
 
-It counts partitions by leader, and replicas by broker, by log directory and by each broker's topics. A topic
-is counted once, after all its records have been applied, because that is much faster than counting after each
-record.
+Partitions are counted per leader. Replicas are counted per broker, per log directory, and per broker and
+topic. For speed, a topic is recounted once per edit, however many of its partitions changed.
 """
 
 from __future__ import annotations
@@ -18,10 +17,9 @@ from streamkeep_common.image.persistent_map import MapEdit, PersistentMap
 K = TypeVar("K", bound=Hashable)
 
 HOSTED_SHARDS = 16
-"""The initial number of dicts (shards) that store the map of the topics that one broker hosts.
+"""The initial number of shards in the map of the topics that one broker hosts.
 
-An edit copies only the shards that it changes. The number is small to save memory: the maps of 1,000 brokers
-with 600 replicas each take 30 MiB.
+Every broker has such a map and every shard costs memory, so the number is small.
 """
 
 

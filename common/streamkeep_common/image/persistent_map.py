@@ -25,10 +25,10 @@ def _shard_of(key: bytes | str, shards: int) -> int:
 
 
 class PersistentMap(Mapping[K, V]):
-    """An immutable map whose iteration order does not depend on the order of insertion.
+    """An immutable map that is split into shards, so that an edit copies only the shards that it changes.
 
-    It iterates shard by shard, and by key within a shard. Shards are added as the map grows, up to a maximum,
-    so two equal maps may iterate differently if one of them was once larger.
+    Iteration goes shard by shard, and in key order within a shard. Equal maps with different numbers of
+    shards may iterate in different orders.
     """
 
     __slots__ = ("_length", "_shards")

@@ -43,9 +43,7 @@ class ConvertedRecords(NamedTuple):
     first_null_key: int | None
     """The index of the first record without a key, or None if every record has one."""
     client_epoch: int | None = None
-    """The producer epoch with which a Kafka client sent a transactional batch. The broker may store the batch
-    under a later producer epoch.
-    """
+    """The producer epoch that a Kafka client put in a transactional batch. The stored epoch may be higher."""
 
 
 def check_produced_batch(batch: RecordBatch, payload: bytes, *, settings: TopicSettings, now_ms: int) -> None:
@@ -124,7 +122,10 @@ def _check_claims(batch: RecordBatch) -> None:
         batch.header_crc32c,
     )
     if any(stamped):
-        raise InvalidBatchError("the fields that the leader assigns must be zero")
+        raise InvalidBatchError(
+            "a produced batch must not set base_offset, leader_epoch, leader_flags, append_time_ms or "
+            "header_crc32c: the leader assigns them"
+        )
     if not 1 <= count <= MAX_RECORDS_PER_BATCH:
         raise InvalidBatchError(f"a batch must have 1 to {MAX_RECORDS_PER_BATCH} records, not {count}")
     if batch.last_offset_delta != count - 1:

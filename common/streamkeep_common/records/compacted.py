@@ -33,10 +33,9 @@ NO_TIMESTAMP = -1
 
 
 class Stamp(NamedTuple):
-    """The header fields of a batch that compaction writes, other than its records and offsets.
+    """The header values to give a batch that compaction writes.
 
-    The producer fields are set only if the batch must preserve an idempotent producer's latest sequence
-    number.
+    The producer fields are set only if the batch must preserve a producer's latest sequence number.
     """
 
     leader_epoch: int

@@ -125,7 +125,9 @@ def _offsets(batch: RecordBatch, records: Records) -> Sequence[int]:
         if not batch.record_count:
             return ()
         if last_delta != batch.record_count - 1:
-            raise InvalidBatchError(f"{batch.record_count} records for {last_delta + 1} offsets")
+            raise InvalidBatchError(
+                f"the batch spans {last_delta + 1} offsets but has {batch.record_count} records"
+            )
         return range(base_offset, base_offset + batch.record_count)
     rising = all(map(int.__lt__, deltas, deltas[1:]))
     if len(deltas) != batch.record_count or not rising or deltas[-1] > last_delta:

@@ -103,7 +103,7 @@ def _check_columns(
     if not 1 <= count <= MAX_RECORDS_PER_BATCH:
         raise ValueError(f"a batch must have 1 to {MAX_RECORDS_PER_BATCH} records, not {count}")
     if keys is not None and len(keys) != count:
-        raise ValueError(f"{len(keys)} keys for {count} values")
+        raise ValueError(f"{len(keys)} keys for {count} values: give exactly one key per value")
     if isinstance(timestamps_ms, Sequence) and len(timestamps_ms) != count:
         raise ValueError(f"{len(timestamps_ms)} timestamps for {count} values")
     if headers:

@@ -45,7 +45,7 @@ assert FRAME_HEADER_BYTES == 100, "the layout on disk is fixed"
 
 Buffer = bytes | bytearray | memoryview
 StampedValues = tuple[int, int, int, int]
-"""The batch header values that the partition leader assigns: fields 1 to 4 of RecordBatch."""
+"""The header values that the leader assigns: base offset, leader epoch, leader flags and append time."""
 ProducedValues = tuple[int, int, int, int, int, int, int, int]
 """The batch header values that the producer sets: fields 6 to 13 of RecordBatch."""
 

@@ -1,8 +1,7 @@
 """Parses a batch's bytes into columns, checking limits before anything is allocated.
 
-A parsed message can take about thirty times its serialized size: an empty header is two bytes on the wire but
-an object in memory. A large payload is therefore scanned field by field first, and is rejected if it has far
-more protobuf fields than that number of records could need.
+Parsing can take thirty times the payload's size in memory. A large payload is therefore scanned first, and is
+rejected if it has too many protobuf fields for the batch's record count.
 """
 
 from __future__ import annotations
@@ -115,8 +114,8 @@ def _check_rising(indexes: Sequence[int], bound: int, name: str) -> None:
     for index in indexes:
         if not previous < index < bound:
             raise InvalidBatchError(
-                f"the batch lists a {name} for record {index}, but record indexes must be ascending and "
-                f"below {bound}"
+                f"the batch's list of {name}s has an invalid record index {index}: indexes must ascend and "
+                f"be below {bound}"
             )
         previous = index
 
@@ -151,8 +150,8 @@ def _walk(data: bytes | memoryview, record_count: int) -> None:
 def _count_fields(data: bytes | memoryview, position: int, end: int, enough: int) -> tuple[int, int]:
     """Measure one record's serialized headers, `data[position:end]`, without parsing them.
 
-    Returns the number of protobuf fields, and the size in bytes of the list that says which header values are
-    null. Counting stops early once the number of fields exceeds `enough`.
+    Returns the number of protobuf fields, and the bytes spent on marking header values as null. Counting
+    stops once there are more than `enough` fields.
     """
     count = packed_bytes = 0
     while position < end and count <= enough:

@@ -32,9 +32,7 @@ class Timestamps:
         return self._times_ms[bisect_right(self._firsts, index) - 1]
 
     def change(self, index: int, timestamp_ms: int) -> None:
-        """Set the timestamp of the new record at `index`, which also applies to the records added
-        after it.
-        """
+        """Use `timestamp_ms` for the record being added at `index` and for all later records."""
         self.extend(index, (timestamp_ms,))
 
     def extend(self, first: int, column: Sequence[int]) -> None:

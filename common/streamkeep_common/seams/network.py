@@ -275,7 +275,7 @@ class ByteStream(Protocol):
         ...
 
     async def drain(self) -> None:
-        """Wait while the client applies backpressure. A client that stops reading is disconnected."""
+        """Wait for room to write more. A client that reads nothing for too long is disconnected."""
         ...
 
     def abort(self) -> None:

@@ -29,7 +29,10 @@ Time spent stalled does not count toward the timeouts that declare a peer dead.
 """
 
 STEPS = 5
-"""A `RunningTimer` waits in this many steps, so one stall uses up at most a fifth of its delay."""
+"""The number of short sleeps into which a `RunningTimer` splits its delay.
+
+If the process is paused, the whole pause counts as just one of these sleeps.
+"""
 
 
 class RunningClock:

@@ -50,10 +50,7 @@ class Identity:
 
 
 def principal_of(name: str) -> str:
-    """Return the principal for a user name.
-
-    Raises RefusedError if ACLs could mistake it for another principal.
-    """
+    """Return the principal `User:<name>`. Raises RefusedError if the name is malformed or reserved."""
     is_plain = name.isprintable() and name == name.strip() and 0 < len(name) <= MAX_NAME_CHARACTERS
     if not is_plain or name in _RESERVED:
         raise RefusedError(f"{name[:80]!r} is not a valid principal name")

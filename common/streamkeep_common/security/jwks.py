@@ -24,7 +24,7 @@ from streamkeep_common.tasks import start_task
 
 FETCH_TIMEOUT_S: Final = 3.0
 MIN_INTERVAL_S: Final = 1.0
-"""The minimum interval between loads, however many tokens name unknown keys."""
+"""The minimum time between two loads of the OIDC provider's signing keys."""
 OVERDUE_S: Final = 5.0
 """How overdue a refresh of the OIDC provider's signing keys must be before token checks wait for it.
 
@@ -87,10 +87,7 @@ class KeySet:
         return self._keys
 
     async def catch_up(self) -> None:
-        """Wait for the cached keys to be reloaded if that is overdue.
-
-        Otherwise a key that the provider withdrew long ago could still be trusted.
-        """
+        """Reload the signing keys if a refresh is overdue, so that withdrawn keys are no longer trusted."""
         if self._keys and self._age_s() >= self._settings.oidc_jwks_refresh_ms / 1_000 + OVERDUE_S:
             await asyncio.shield(self._refresh())
 
@@ -158,7 +155,7 @@ def _discover(settings: SecuritySettings) -> str:
     issuer, url = document.get("issuer"), document.get("jwks_uri")
     if issuer != settings.oidc_issuer:
         raise ValueError(
-            f"its discovery document is for the issuer {str(issuer)[:200]!r}, not for oidc_issuer"
+            f"the OIDC discovery document is for the issuer {str(issuer)[:200]!r}, not for 'oidc_issuer'"
         )
     if not isinstance(url, str) or not HTTPS_URL.match(url):
         raise ValueError("its discovery document has no https URL in jwks_uri")

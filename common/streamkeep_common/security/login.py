@@ -18,7 +18,7 @@ from streamkeep_common.security.token_source import TokenSource
 from streamkeep_proto.v1.authentication_pb2 import LoginRequest, LoginResponse, WhoAmIRequest
 
 LATE_TOKEN_S: Final = 10.0
-"""How long rejected logins are retried after a token has expired, in case its replacement is only late."""
+"""How long to keep retrying logins after a token expires, while waiting for the application's next token."""
 
 _BEARER: Final = "Bearer "
 _SESSION: Final = "Session "
@@ -37,10 +37,7 @@ class Login(Protocol):
         ...
 
     async def renew(self, channel: Channel, header: str) -> str:
-        """Try to renew the `authorization` header.
-
-        Return the new header if the server accepted one, else `header`.
-        """
+        """Return a renewed `authorization` header, or the current `header` if it could not be renewed."""
         ...
 
     def remaining_s(self, header: str) -> float:
@@ -169,10 +166,9 @@ class _TokenLogin:
         return header
 
     def _awaits_successor(self) -> bool:
-        """Return whether to retry a rejected login in case the application soon supplies a new token.
+        """Return whether to keep waiting for the application to replace an expired token.
 
-        This applies when the last accepted token has expired, and lasts for LATE_TOKEN_S from when the expiry
-        is first noticed.
+        The wait lasts at most LATE_TOKEN_S.
         """
         if not self._accepted or self._source.remaining_s(self._accepted) > 0:
             return False

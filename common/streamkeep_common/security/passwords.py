@@ -128,13 +128,13 @@ class Passwords:
         return verifier.sha512 if verifier is not None and mechanism == scram.SHA_512 else verifier
 
     def _verifier(self, mechanism: str, user: str) -> ScramVerifier:
-        """Return the user's SCRAM verifier, or a fake one if there is no such user.
+        """Return the user's stored SCRAM credentials, or fake ones if there is no such user.
 
-        The fake makes an unknown user indistinguishable from a wrong password. Like a real salt, its salt is
-        the same on every server and after a restart. It is derived from the cluster id, which is 128 random
-        bits that a server reveals only to admitted callers.
+        The fake credentials make an unknown user look the same as a wrong password.
         """
         label = "salt" if mechanism == scram.MECHANISM else mechanism
+        # Like a real salt, the fake one must be the same on every server and after a restart. The cluster id
+        # suits: it is 128 random bits that a server reveals only to admitted callers.
         salt = hmac.digest(self._cluster_id().encode(), f"{label} {user}".encode(), "sha256")
         key = self._sign(f"key {user}")
         return self._stored(mechanism, user) or ScramVerifier(salt, scram.ITERATIONS, key, key)

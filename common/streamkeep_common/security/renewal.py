@@ -25,13 +25,13 @@ No server accepts them any later, whatever its `oidc_clock_skew_ms`.
 
 
 def renewal_wait_s(remaining_s: float) -> float:
-    """Return the seconds until the next renewal attempt, or infinity if there will be none.
+    """Return the seconds to wait before trying to renew credentials that expire in `remaining_s`.
 
-    The wait is half of the credentials' remaining lifetime. Once they have expired, the wait grows with the
-    time since their expiry.
+    Returns infinity if they expired so long ago that it is time to give up.
     """
     if remaining_s < -GIVE_UP_S:
         return math.inf
+    # Wait for half the remaining lifetime. After expiry, back off as time passes.
     half_s = remaining_s / 2 if remaining_s > 0 else min(-remaining_s / 2, LONGEST_OVERDUE_WAIT_S)
     return max(half_s, SHORTEST_WAIT_S)
 

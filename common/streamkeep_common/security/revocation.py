@@ -1,8 +1,8 @@
 """Ends open streams whose credentials have expired or were revoked, unless their client has renewed them.
 
-A client puts the same random renewal id on all calls of a channel. When a call authenticates with newer
-credentials of the same principal, those credentials also apply to the channel's open streams. Someone who has
-stolen the old credentials does not know the id, so the owner's renewal does not extend the thief's streams.
+A client sends the same secret *renewal id* with all calls on a connection. When it presents new credentials,
+they apply to the open streams with that id and principal. Streams that someone else opened with stolen
+credentials have a different id, so they still end.
 """
 
 from __future__ import annotations
@@ -37,15 +37,13 @@ class Revocations:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._streams: dict[str, set[_Watched]] = {}
-        """The open streams, grouped by the id that the client's channel sends with its calls ("" if none).
-
-        When a client renews its credentials, this id identifies the streams to which they apply.
-        """
+        """The open streams, grouped by `renewal_id`, the optional id of the client's channel."""
         self._timer: asyncio.TimerHandle | None = None
 
     async def run(self, handler: Awaitable[T], identity: Identity, renewal_id: str) -> T:
-        """Await the handler. If the identity expires or is revoked, cancel the handler and raise
-        RefusedError.
+        """Await the handler, but cancel it and raise RefusedError if the identity expires or is revoked.
+
+        A later call with the same `renewal_id` can renew the identity.
         """
         watched = _Watched(identity, asyncio.timeout(None))
         try:

@@ -25,7 +25,7 @@ HASHES: Final = {MECHANISM: "sha256", SHA_512: "sha512"}
 ITERATIONS: Final = 4_096
 """The SCRAM iteration count, as in Kafka and PostgreSQL.
 
-A client runs the iterations on its event loop at each login.
+A higher count would block a client's event loop for longer at each login.
 """
 MAX_MESSAGE_CHARACTERS: Final = 1_024
 
@@ -85,8 +85,8 @@ def _derive(
 class ServerExchange:
     """The server side of one SCRAM login, without channel binding.
 
-    `find` returns a user's verifier for this mechanism. The constructor parses the client's first message,
-    and raises RefusedError if it is malformed. `challenge` is the server's reply to that message.
+    Create it with the client's first message and a function, `find`, that looks up a user's stored
+    credentials. A malformed message raises RefusedError.
     """
 
     def __init__(self, mechanism: str, client_first: str, find: Callable[[str], ScramVerifier]) -> None:

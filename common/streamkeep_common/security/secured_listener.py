@@ -93,12 +93,10 @@ class SecuredListener:
         return replace(service, unary={}, streams=streams)
 
     def _call(self, path: str, handler: UnaryHandler) -> StreamHandler:
-        """Wrap a unary handler in a stream handler that authenticates the caller first.
-
-        A call is rejected only before it has any effect, so clients may retry it with new credentials.
-        """
+        """Return a handler that authenticates the caller and then runs the unary `handler`."""
 
         async def serve(stream: ServerStream[Any, Any]) -> None:
+            # A call is rejected only before it has any effect, so clients may retry with new credentials.
             info, identity = await self._admit(path, stream.info)
             with self._refusing(path, info):
                 request = await self._revocations.run(stream.receive(), identity, info.headers.renewal_id)

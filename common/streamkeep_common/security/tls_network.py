@@ -96,14 +96,11 @@ class _Dialed:
 
 
 class _Channel:
-    """A channel that reconnects when the TLS files change, without interrupting its open streams.
+    """A channel that reconnects when the TLS files change, without interrupting its open streams."""
 
-    A gRPC channel keeps the files that it was created with, so a new gRPC channel is created. Calls switch to
-    the new channel once the server accepts its certificate, or once the old channel fails. The old channel
-    stays open until its streams end. Both channels send the same random renewal id, which tells the server
-    that the old streams belong to the holder of the new certificate and may continue.
-    """
-
+    # A gRPC channel cannot change its TLS files, so new files need a new one. Calls switch to it once the
+    # server accepts its certificate or the old one fails. The old one stays open until its streams end. Both
+    # send the same renewal id, so the server applies the new certificate to those streams too.
     def __init__(self, address: str, network: TlsNetwork) -> None:
         self._address = address
         self._network = network
@@ -111,13 +108,9 @@ class _Channel:
         self._all: list[_Dialed] = []
         self._active = self._dial()
         self._presented = self._active.loaded
-        """The TLS files with the client certificate that the server associates with open streams."""
+        """The TLS files whose client certificate currently authenticates this channel's open streams."""
         self._headers = Headers()
-        """The headers for the WhoAmI call that this channel makes to show the server a renewed certificate.
-
-        That call must authenticate like any other, so these are copied from the latest call with credentials
-        or, if no call had any, from the latest call.
-        """
+        """Headers copied from a recent call, to authenticate the call that presents a renewed certificate."""
         self._timer = RenewalTimer(self._remaining_s, self._present_new_files, longest_wait_s=CHECK_FILES_S)
         self._is_closed = False
 
@@ -153,12 +146,9 @@ class _Channel:
         return self._all[-1]
 
     def _marked(self, headers: Headers) -> Headers:
-        """Add this channel's id (`renewal_id`) to a call's headers, and start watching for new TLS files.
-
-        When a later call with the same id presents a renewed certificate, the server knows which open streams
-        may continue past the old certificate's expiry.
-        """
+        """Return `headers` with this channel's id added, and start watching for new TLS files."""
         self._timer.start()
+        # The id tells the server which open streams a renewed certificate applies to.
         marked = replace(headers, renewal_id=self._renewal_id)
         if headers.authorization or not self._headers.authorization:
             self._headers = marked
@@ -174,12 +164,9 @@ class _Channel:
         return await self._network.explain(self._address, error, used.loaded)
 
     def _remaining_s(self) -> float:
-        """Return the seconds until the client certificate that authenticates the open streams expires.
-
-        If that certificate has already expired, return the seconds left for the certificate that new calls
-        use.
-        """
+        """Return the seconds until this channel's client certificate expires."""
         now_ms = self._network.contexts.clock.now_ms()
+        # Use the open streams' certificate while it is valid, and after that the one for new calls.
         oldest = self._presented if now_ms < self._presented.expires_ms else self._active.loaded
         return (oldest.expires_ms - now_ms) / 1_000
 

@@ -45,10 +45,7 @@ class TokenSource:
         self._clock_error_s = 0.0
         """The estimated seconds by which this machine's clock is ahead of the token provider's clock."""
         self._confirmed_error_s = 0.0
-        """The last estimate of this machine's clock skew from the token provider that proved to work.
-
-        It is saved when a server accepts the latest token, and restored if a server rejects a newer token.
-        """
+        """The clock skew from the token provider, as estimated from the last token that a server accepted."""
         self._due_s = -math.inf
         self._asking = asyncio.Lock()
         self._requests: set[asyncio.Task[str | Exception]] = set()
@@ -70,11 +67,9 @@ class TokenSource:
             self._confirmed_error_s = self._clock_error_s
 
     def refused(self, token: str) -> None:
-        """Record that a server rejected the token, so that the next renewal requests a new one.
-
-        The estimate of the local clock's error that was made from this token's timestamps is discarded too.
-        """
+        """Record that a server rejected the token, so that the next renewal requests a new one."""
         if token == self.latest:
+            # Also discard the clock skew that was estimated from this token's timestamps.
             self._due_s, self._clock_error_s = -math.inf, self._confirmed_error_s
 
     async def refreshed(self) -> str:

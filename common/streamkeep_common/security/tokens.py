@@ -57,16 +57,13 @@ class Tokens:
             raise RefusedError(f"the token {_REASONS.get(type(error), 'is malformed')}") from None
 
     async def _signing_key(self, token: str) -> Key:
-        """Return the provider's key that signed the token. Raises RefusedError if there is none.
-
-        The keys are reloaded before any token is rejected, because a new key may reuse an old key id or have
-        none.
-        """
+        """Return the provider's key that signed the token. Raises RefusedError if there is none."""
         header = jwt.get_unverified_header(token)
         cached = self._keys.cached()
         if key := _find_signer(token, header, cached):
             return key
         try:
+            # Reload even if the key id is known or absent: the provider may have replaced the key.
             keys = await self._keys.reloaded()
         except RpcError:
             if "kid" not in header or all(each.key_id != header["kid"] for each in cached):

@@ -133,8 +133,9 @@ class _TranslatedStream:
 def _fields_with_addresses(descriptor: Descriptor) -> tuple[FieldDescriptor, ...]:
     """Return the fields of a protobuf message type that hold server addresses, directly or nested.
 
-    Messages of the metadata log are left out, because their addresses must not be translated.
+    Message types of the metadata log yield no fields.
     """
+    # The metadata log must not be rewritten to show the addresses of the caller's listener.
     if descriptor.file is metadata_pb2.DESCRIPTOR:
         return ()
     return tuple(

@@ -97,11 +97,7 @@ async def _serve_secured(
     image: Callable[[], ClusterImage],
     metrics: SecurityMetrics,
 ) -> Listener:
-    """Start a listener that authenticates its callers.
-
-    A server with a TLS listener starts its plaintext listeners this way too. They then reject
-    server-to-server calls, which would otherwise be a way to bypass TLS authentication.
-    """
+    """Start a listener that authenticates its callers."""
     from streamkeep_common.security.secured_listener import SecuredListener  # lazy, to save memory
 
     if settings.name == DEFAULT_LISTENER and settings.admits_any_server:
@@ -111,6 +107,8 @@ async def _serve_secured(
             "principals",
             settings.listen,
         )
+    # A server with a TLS listener starts its plaintext listeners here too. Those listeners reject
+    # server-to-server calls, so that nobody can use them to bypass TLS authentication.
     listener = SecuredListener(
         settings,
         accounts,

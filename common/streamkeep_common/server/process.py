@@ -26,8 +26,7 @@ from streamkeep_common.server.metrics import Metrics, MetricsEndpoint
 from streamkeep_common.tasks import start_task
 
 STOP_SLACK_S: Final = 1.0
-"""The time that a shutdown may take beyond its timeout. After that, the next start recovers unfinished
-work."""
+"""How long a shutdown may overrun its timeout before the process exits without finishing it."""
 
 _logger = logging.getLogger(__name__)
 

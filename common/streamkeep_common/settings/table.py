@@ -118,7 +118,7 @@ class SettingsTable:
         return ".".join(words) if len(words) == 3 and words[0] in self.sections else name.lower()
 
     def section(self, section: str, overrides: Mapping[str, str]) -> dict[str, dict[str, str]]:
-        """Return the overrides in a repeatable section such as `listeners`, grouped by the operator's names.
+        """Return the overrides in a section such as `listeners`, grouped by the middle part of their names.
 
         For example, `listeners.external.listen` is returned as `{"external": {"listen": ...}}`.
         """

@@ -289,7 +289,7 @@ class DirectoryList:
         if any(str(path) != str(path).strip() for path in paths):
             raise ValueError("expected paths without leading or trailing spaces")
         if len(set(paths)) != len(paths):
-            raise ValueError("expected each directory only once")
+            raise ValueError("expected a list of directories without duplicates")
         return paths
 
     def format(self, value: Sequence[Path]) -> str:

@@ -69,7 +69,7 @@ def test_as_many_coordinators_start_as_hold_the_data(
 
 
 def test_a_minority_is_not_started_alone() -> None:
-    with pytest.raises(ValueError, match="1 of the 3 existing coordinators"):
+    with pytest.raises(ValueError, match="the cluster has 3 coordinators, so 1 cannot"):
         coordinator_count(1, [1, 2, 3])
 
 

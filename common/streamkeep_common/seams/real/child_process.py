@@ -82,7 +82,10 @@ class ChildProcess:
             self._writer.get_extra_info("socket").shutdown(socket.SHUT_WR)
 
     async def receive(self) -> bytes | None:
-        """Return the next message, or None if the child has exited. Raises ValueError if it is too large."""
+        """Return the next message, or None if the child has exited.
+
+        Raises ValueError if the message is too large.
+        """
         try:
             line = await self._reader.readline()
         except ConnectionError:

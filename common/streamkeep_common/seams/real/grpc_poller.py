@@ -28,13 +28,9 @@ _POLLER_CALLBACK = "PollerCompletionQueue._handle_events"
 
 
 def choose_poller() -> None:
-    """Select gRPC's older poller on the tested releases. This has no effect once grpc is imported.
-
-    gRPC's event engine passes reads and writes to a thread pool, while the older poller performs them on the
-    polling thread. That saves a thread switch per message, which lowers latency and CPU use (`make bench`).
-    The older poller is behind an experiment flag that a later gRPC may remove, so it is requested only from
-    tested releases.
-    """
+    """Make gRPC use its older, faster I/O poller. This has no effect once grpc is imported."""
+    # The older poller does I/O on the polling thread, which saves a thread switch per message. It is behind
+    # an experiment flag that gRPC may remove, so it is requested only from tested releases.
     try:
         release = version("grpcio")
     except PackageNotFoundError:  # bundled into an application without package metadata

@@ -33,7 +33,7 @@ class GrpcNetwork:
     """
 
     _user_id: ClassVar[int | None] = None
-    """The id of the process that first used gRPC: this process, or one from which it was forked."""
+    """The pid of the process that first used gRPC. After a fork, this may be an ancestor's pid."""
 
     def __init__(self, tls: TlsContexts | None = None) -> None:
         """Create the network. If `tls` is given, every channel that it dials uses TLS."""

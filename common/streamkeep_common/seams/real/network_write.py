@@ -1,8 +1,7 @@
-"""Writes a server's message to a gRPC stream in a way that survives the cancellation of the sending task.
+"""Writes a server's message to a gRPC stream, and finishes the write even if the sending task is cancelled.
 
-In grpc.aio, once a write is cancelled, there is no way to tell when its message has been sent. The write is
-therefore driven by future callbacks, outside the sending task. A separate task for each write would delay
-every record by three event loop iterations.
+In grpc.aio, there is no way to tell when a cancelled write has been sent. Writes therefore run in future
+callbacks, which are faster than a task per write.
 """
 
 from __future__ import annotations

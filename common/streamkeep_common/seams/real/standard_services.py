@@ -39,7 +39,7 @@ async def add_health(server: grpc.aio.Server, services: Sequence[Service]) -> He
 
 
 class Health(aio.HealthServicer):  # type: ignore[misc]  # the library has no types
-    """gRPC's health servicer, extended to query services that report their own state."""
+    """The gRPC health service. `probes` maps a service's name to a function that says if it is healthy."""
 
     def __init__(self, probes: Mapping[str, Callable[[], bool]]) -> None:
         super().__init__()

@@ -113,12 +113,10 @@ class _Client(asyncio.BufferedProtocol):
         self._is_lost.set()
 
     async def _run(self) -> None:
-        """Relay the connection to the gRPC server until the client disconnects.
-
-        gRPC calls are matched to this client by the name of the relay's Unix socket. That socket is therefore
-        kept open until the end, so that no other socket can take its name.
-        """
+        """Relay the connection to the gRPC server until the client disconnects."""
         try:
+            # gRPC calls are matched to this client by this socket's name. Keeping the socket open stops
+            # another client from getting the same name.
             with socket.socket(socket.AF_UNIX) as named:
                 await self._connect(named)
                 await self._is_lost.wait()

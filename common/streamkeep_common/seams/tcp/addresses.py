@@ -39,10 +39,9 @@ def notice_dead_peer(connection: Any) -> None:
 
 
 def extend_user_timeout(connection: Any, unread_s: float) -> None:
-    """Extend TCP_USER_TIMEOUT for a peer that is alive but has read nothing for `unread_s`.
+    """Extend TCP_USER_TIMEOUT by `unread_s`, the time for which a live peer has not been reading.
 
-    The kernel would otherwise treat the slow peer as dead. After this call, it keeps the connection for at
-    least another DEAD_AFTER_MS.
+    Without this, the kernel would treat the slow peer as dead.
     """
     if hasattr(socket, "TCP_USER_TIMEOUT"):
         timeout_ms = DEAD_AFTER_MS + int(1_000 * unread_s)

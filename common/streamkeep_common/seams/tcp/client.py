@@ -23,7 +23,7 @@ R = TypeVar("R", bound=Message)
 
 
 class Endpoint(NamedTuple):
-    """The host:port to connect to, and the id of the listener expected there. An empty id accepts any."""
+    """The host:port to connect to. If `listener_id` is set, the server there must have that id."""
 
     address: str
     listener_id: bytes = b""

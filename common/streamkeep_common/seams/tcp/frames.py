@@ -42,7 +42,7 @@ class Kind(IntEnum):
     END = 4
     """The server's last frame: a status byte (0 for success), then a UTF-8 reason. The client then closes."""
     PROBE = 5
-    """An empty frame sent while reading is paused, to detect a dead peer and show liveness."""
+    """An empty keepalive frame, sent by a side that has paused reading. Sending fails if the peer is dead."""
     GREETING = 6
     """The server's first frame, sent as soon as a client connects. It holds the listener's 16-byte id."""
 

@@ -54,9 +54,7 @@ class StreamEnd(asyncio.BufferedProtocol):
         """The timer for the next liveness probe. It is set only while reading is paused."""
         self._unread_since_s = 0.0
         self._extended: asyncio.TimerHandle | None = None
-        """The timer that restores the normal TCP timeout. It is set while the peer sends probes but does not
-        read.
-        """
+        """The timer that restores the normal TCP user timeout, or None if the timeout is not extended."""
 
     # --- in ---
 
@@ -91,8 +89,7 @@ class StreamEnd(asyncio.BufferedProtocol):
     def _probed(self) -> None:
         """Handle a keepalive frame from a peer that is alive but has paused reading.
 
-        Data sent to such a peer stays unsent, so the TCP user timeout is extended to keep the connection
-        open.
+        This extends the TCP user timeout, so that the kernel does not drop the connection as dead.
         """
         loop = asyncio.get_running_loop()
         if self._extended is None:

@@ -30,10 +30,7 @@ been accepted.
 OVER_LIMIT_S: Final = 1.0
 """How long a client still has to authenticate after using up the bytes allowed before authentication."""
 LINGER_S: Final = 0.2
-"""The delay before closing a connection.
-
-Closing at once could reset it before the client reads the reason.
-"""
+"""The delay before closing a connection, which gives the client time to read the error sent to it."""
 
 _CLIENT_HELLO: Final = re.compile(b"\x16\x03[\x01-\x04]")
 _SNIFFED_BYTES: Final = 3

@@ -45,7 +45,7 @@ class LoadedTls:
     expires_ms: float
     """The earliest expiry time of the certificate and its intermediates, or infinity if there are none."""
     authorities_expire_ms: float
-    """The earliest expiry time of the CA certificates, ignoring any whose renewal is in the same file."""
+    """When the first CA certificate expires, not counting those that have already been renewed."""
     outdated_ms: float
     """The next time at which a not-yet-valid certificate in the files becomes valid. The files must be loaded
     again at that time.

@@ -33,12 +33,12 @@ class Tls:
 
 @dataclass(frozen=True, slots=True)
 class Purpose:
-    """Whether a certificate is used as a server certificate, a client certificate, or both.
+    """Whether a certificate is used by a server, by a client, or both.
 
-    `host` is a name by which clients reach the server, if one is known. Only brokers and coordinators use one
-    certificate as both, and they verify each other's with the CA file.
+    For a server, `host` is the name that clients connect to, if known.
     """
 
+    # Only brokers and coordinators are both. They verify each other's certificates with the CA file.
     is_server: bool = False
     is_client: bool = True
     host: str | None = None

@@ -17,7 +17,7 @@ from typing import Any, Final, cast
 from streamkeep_common.limits import KIB
 
 CHUNK_BYTES: Final = 256 * KIB
-"""The bytes to read or encrypt at a time. They are limited because OpenSSL's buffers never shrink."""
+"""The most bytes to read or encrypt at a time. Larger chunks would permanently enlarge OpenSSL's buffers."""
 
 
 class _Scratch(threading.local):

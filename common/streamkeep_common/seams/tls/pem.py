@@ -58,12 +58,11 @@ def certificates_in(text: bytes) -> list[Certificate]:
 
 
 def in_force(authorities: Sequence[Certificate], now_ms: int) -> list[Certificate]:
-    """Return the CA certificates that are valid at `now_ms`, without duplicates.
+    """Return the CA certificates that are valid at `now_ms`.
 
-    Of those with the same subject and key, only the one that expires last is kept. This is needed because
-    gRPC's BoringSSL uses the first matching issuer even if it has expired, whereas OpenSSL searches for a
-    valid one.
+    If several have the same subject and key, only the last to expire is returned.
     """
+    # gRPC's BoringSSL uses the first matching issuer even if it has expired, unlike OpenSSL.
     by_expiry = sorted(authorities, key=lambda each: each.not_after_ms)
     return list(
         {(each.subject, each.public_key): each for each in by_expiry if each.is_valid_at(now_ms)}.values()
