@@ -77,9 +77,7 @@ class AutomaticElections:
         self._unready = unready
         self._unclean_recovery = UncleanRecovery()
         self._others = UncleanRecovery()
-        """The log end offsets reported by replicas that automatic unclean recovery is not waiting for. They
-        are used when an operator requests an unclean election.
-        """
+        """The log end offsets reported by replicas that only an operator's unclean election may choose."""
         self._is_recovering = False
         self._scanned_image: ClusterImage | None = None
         self._tasks = BackgroundTasks("electing leaders", on_failure)
@@ -149,15 +147,13 @@ class AutomaticElections:
         self._is_recovering = False
 
     def _next_winners(self) -> dict[Key, Winner]:
-        """Return the replica that unclean recovery should elect for each partition, up to a batch limit.
-
-        If there are none, the partitions are not scanned again until a replica reports or the metadata
-        changes. Otherwise the next call scans again, because the elections may have failed.
-        """
+        """Return the next batch of leaders that unclean recovery has chosen, by partition."""
         image = self._controller.image
         if image is self._scanned_image:
             return {}
         winners = dict(islice(self._unclean_recovery.winners(image).items(), MAX_ELECTIONS_PER_PASS))
+        # Skip further scans until a replica reports or the metadata changes. If there are winners, keep
+        # scanning, because their elections may fail.
         if not winners:
             self._scanned_image = image
         return winners

@@ -38,10 +38,7 @@ from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
 R = TypeVar("R")
 
 HUNG_S = 15.0
-"""How long a log directory may stay stalled before leadership is always moved away from it.
-
-A shorter stall is tolerated if most other brokers have slow disks too, because moving would not help.
-"""
+"""How long a log directory may stall before it loses its leaders, even if other brokers are slow too."""
 
 _logger = logging.getLogger(__name__)
 
@@ -218,16 +215,13 @@ class BrokerSession:
             await self._session_manager.execute_for(report, self._broker_id)
 
     def _worth_avoiding(self, stalled: list[bytes]) -> list[bytes]:
-        """Return those of the broker's slow (stalled) log directories that should be acted upon.
-
-        Replicas in the returned directories lose leadership and leave the ISR. If most other brokers' disks
-        are slow too, moving leaders would not help, so only directories that are already marked as stalled,
-        or have been stalled for `HUNG_S` without a break, are returned.
-        """
+        """Return the `stalled` log directories whose replicas should give up leadership and leave the ISR."""
         broker = self._controller.image.brokers.get(self._broker_id)
         sessions, now = self._session_manager.sessions, self._clock.monotonic()
         since = self._stalled_since = {each: self._stalled_since.get(each, now) for each in stalled}
         if stalled and broker is not None and sessions.are_other_disks_slow(self._broker_id, now):
+            # Moving leaders does not help when most disks are slow. Keep only the directories that the
+            # metadata already lists as stalled, and those that have hung for a long time.
             return [each for each in stalled if broker.is_stalled(each) or now - since[each] >= HUNG_S]
         return stalled
 

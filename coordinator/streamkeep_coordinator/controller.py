@@ -84,24 +84,23 @@ class Controller:
     async def execute(self, command: Command[R], *, is_long: bool = False) -> Committed[R]:
         """Run a command, commit its records and return its result. Cancellation does not undo the change.
 
-        With `is_long`, the command runs on another thread while other commands wait. A slow command could
-        otherwise block the event loop long enough for this coordinator to lose its Raft leadership.
-
-        Raises whatever the command raises; NotActiveError or NotInitializedError if nothing was changed;
-        UnavailableError if the outcome is unknown; or NoQuorumError if the command changes nothing and a
-        majority does not confirm that result.
+        Set `is_long` to run a slow command on another thread. Besides the command's own errors, this raises
+        UnavailableError if the outcome is unknown. NotActiveError, NotInitializedError and NoQuorumError mean
+        that nothing was changed.
         """
         self._check_active(self._consensus.term)  # redirect without waiting for the lock
         async with self._deciding:
             term = self._check_active(self._consensus.term)
             started = self._clock.monotonic()
             if is_long:
+                # Blocking the event loop could cost this coordinator its Raft leadership.
                 decision, image = await self._planner.run(partial(_decide, command, self._images.proposed))
                 self._check_active(term)
             else:
                 decision, image = _decide(command, self._images.proposed)
             index = self._propose(decision.records, image) if decision.records else 0
         if not index:
+            # With nothing to commit, a majority must confirm that the result is not stale.
             return await self._confirm(decision.answer, term)
         await self._consensus.wait_committed(index, term)
         self._on_latency(self._clock.monotonic() - started)

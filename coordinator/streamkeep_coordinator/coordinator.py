@@ -349,10 +349,7 @@ def _quorum_times(settings: CoordinatorSettings) -> QuorumTimes:
 
 
 def _check_session_times(settings: CoordinatorSettings) -> None:
-    """Raise InvalidSettingError if the session timeout is too short for the heartbeat interval.
-
-    Healthy brokers would then appear unresponsive, and this coordinator would appear unreachable.
-    """
+    """Raise InvalidSettingError if the session timeout is too short for the heartbeat interval."""
     if settings.session_timeout_ms < MIN_BROKER_HEARTBEATS_PER_TIMEOUT * settings.heartbeat_interval_ms:
         raise InvalidSettingError(
             f"session_timeout_ms is {settings.session_timeout_ms}: it has to be at least "

@@ -41,12 +41,10 @@ class Stream(Protocol):
 
 
 class SessionManager:
-    """Owns the sessions and their open streams, by broker id.
+    """Tracks each broker's session, and fences the brokers whose sessions end.
 
-    `leaving` holds the brokers that are shutting down. `unready` holds those that must not get leadership
-    back, because they are shutting down or still catching up. `transfer_leadership` is called when this
-    coordinator loses contact with all brokers, since another coordinator may still reach them. `on_failure`
-    receives any unexpected error, which would otherwise silently stop fencing.
+    `transfer_leadership` is called if this coordinator loses contact with all brokers. `on_failure` is called
+    with any unexpected error.
     """
 
     def __init__(
@@ -63,7 +61,9 @@ class SessionManager:
         self._transfer_leadership = transfer_leadership
         self.sessions = Sessions(times, clock.monotonic())
         self.streams: dict[int, Stream] = {}
+        # The brokers that are shutting down.
         self.leaving: dict[int, None] = {}
+        # The brokers that must not get leadership back, because they are shutting down or catching up.
         self.unready: dict[int, None] = {}
         self.ended_by: StreamkeepError | None = None
         self._tasks = BackgroundTasks("fencing brokers", on_failure)
@@ -163,9 +163,9 @@ class SessionManager:
     async def _reelect_before_fencing(self, broker_id: int, broker_epoch: int) -> bool:
         """Move leadership off a broker and remove it from ISRs, in batches of topics, before it is fenced.
 
-        Returns False if the broker reconnects meanwhile. The last batch is left to the command that fences
-        it.
+        Returns False if the broker reconnects meanwhile.
         """
+        # The fencing command itself handles the last batch.
         for topic_ids in self.topics_in_pieces(broker_id)[:-1]:
             pass_on = partial(
                 reelect_before_fencing, broker_id=broker_id, broker_epoch=broker_epoch, topic_ids=topic_ids

@@ -33,9 +33,9 @@ TICK_S = 0.05
 """The interval at which `tick` must be called."""
 
 SLOW_DISK_S = 2.0
-"""How long a broker's disk still counts as slow after the broker last reported that it was.
+"""How long a broker's disk still counts as slow after the last report of slowness.
 
-When all disks were slow, this keeps the last one to recover from being mistaken for the only faulty one.
+Disks that were slow together do not recover at the same instant. This delay avoids blaming the last one.
 """
 
 
@@ -194,11 +194,9 @@ class Sessions:
         return [(session.broker_id, session.broker_epoch) for session in due]
 
     def has_lost_all_brokers(self, now: float) -> bool:
-        """Return whether this coordinator has been out of contact with all brokers for `grace_s`.
+        """Return True, once per outage, when this coordinator has heard from no broker for the grace period.
 
-        True is returned only once. A broker is out of contact if its stream is broken or has been silent for
-        half the session timeout. The result is False if no broker ever had a session, or if all brokers shut
-        down cleanly.
+        Brokers that never connected or that shut down cleanly do not count as an outage.
         """
         if any(self._is_heard(session, now) for session in self._sessions.values()):
             self._had_sessions, self._alone_since = True, None
@@ -226,22 +224,19 @@ class Sessions:
         return silent
 
     def _count_returned_broker(self, now: float) -> None:
-        """Count a broker that has reconnected since this coordinator became active.
-
-        Once most brokers have reconnected, the grace period for the remaining ones starts, because healthy
-        brokers find a new active coordinator at about the same time.
-        """
+        """Count a broker that has reconnected since this coordinator became active."""
         self._returned += 1
+        # Healthy brokers all reconnect at about the same time. Once most are back, the rest get only a grace
+        # period before they are fenced.
         if self._most_returned_at is None and self._returned * 2 > self._awaited:
             self._most_returned_at = now
 
     def _doubt(self) -> None:
-        """If most brokers' streams are broken, mark their sessions DOUBTED, which delays fencing them.
+        """Delay fencing if most brokers have lost their connections to this coordinator.
 
-        When so many streams break within one grace period, this coordinator has probably been cut off from
-        the network itself. Brokers that have not connected since this coordinator became active are not
-        counted.
+        In that case the fault is probably in this coordinator's network, not in the brokers.
         """
+        # Ignore the brokers that have not connected since this coordinator became active.
         begun = [each for each in self._sessions.values() if each.state is not State.AWAITED]
         broken = [each for each in begun if each.state is not State.OPEN]
         if len(broken) * 2 > len(begun):

@@ -1,4 +1,4 @@
-"""Applies committed entries to the image and the watchers' feed, and starts and stops the active tasks."""
+"""The Raft state machine, which applies committed entries to the cluster metadata."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _logger = logging.getLogger(__name__)
 
 
 class MetadataMachine:
-    """Applies committed Raft entries to the cluster metadata, and starts and stops the active tasks.
+    """Applies committed Raft entries to the cluster metadata, and runs `active_tasks` only on the leader.
 
     `on_commit` receives each applied entry and its size in bytes. `on_activate` is called when this
     coordinator becomes active. `on_elected` receives the kind of each partition leader election committed

@@ -44,9 +44,8 @@ from streamkeep_proto.v1.metadata_pb2 import AclRecord, MetadataRecord, UserReco
 def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
     """Create, update or delete a user.
 
-    A retried creation succeeds, because it carries the same salted password verifier. The SCRAM-SHA-256 and
-    SCRAM-SHA-512 verifiers are replaced together, so a request without a SHA-512 verifier deletes the stored
-    one.
+    Retrying a creation succeeds. An update replaces the credentials for both SCRAM mechanisms, so omitting
+    SCRAM-SHA-512 deletes it.
     """
     check_level(image, SECURITY_FEATURE_LEVEL, "a user")
     name, verifier = request.user.name, ScramVerifier.from_record(request.user)
@@ -57,6 +56,7 @@ def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[Alter
     if verifier is not None and image.feature_level < KAFKA_FEATURE_LEVEL:
         verifier = verifier._replace(sha512=None)
     known, draft = image.access.users.get(name), Draft(image)
+    # A retry carries the same salted verifier, so it changes nothing.
     if verifier != known:
         if known is not None and request.create:
             raise UserExistsError(f"user {name} exists")

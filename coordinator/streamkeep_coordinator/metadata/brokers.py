@@ -137,10 +137,7 @@ def _set_fenced(image: ClusterImage, broker_id: int, broker_epoch: int, *, fence
 
 
 def _with_directories(registration: BrokerRecord, offline: Collection[bytes]) -> BrokerRecord:
-    """Return a copy of a broker's registration with the `offline` log directories removed.
-
-    The copy's lists of stalled and full directories are empty.
-    """
+    """Copy a broker's registration, dropping the `offline` log directories and all stalled or full marks."""
     changed = BrokerRecord()
     changed.CopyFrom(registration)
     left = [each for each in registration.directory_ids if each not in offline]

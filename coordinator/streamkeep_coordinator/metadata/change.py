@@ -92,13 +92,11 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
 
 
 def _check_durability(before: TopicImage, after: TopicImage) -> None:
-    """Refuse to switch a topic to durability=fsync while a candidate for leader is offline.
-
-    Such a replica acknowledged records without flushing them, and may have lost them in a power failure.
-    Replicas of fsync topics are trusted after a crash, so the switch would hide that loss.
-    """
+    """Refuse to switch a topic to durability=fsync while a replica that could become leader is offline."""
     if is_flushed(before) or not is_flushed(after):
         return
+    # An offline replica may have lost unflushed records in a power failure. Replicas of fsync topics are
+    # trusted after a crash, so the switch would hide that loss.
     for partition in before.partitions:
         if away := partition.elr + partition.last_members:
             names = ", ".join(map(str, away))

@@ -1,27 +1,21 @@
 """Chooses a partition's leader and ISR from the state of its brokers and their disks (KIP-966).
 
-`elect` returns the state that one partition should have now. It is declarative: it gives the same result
-regardless of the order in which brokers changed, and returns the current state if nothing has changed. It
-adds no replica to the ISR except a newly elected leader; leaders propose all other additions.
+`elect` returns the state that one partition should have now, whatever the order of earlier events. It adds no
+replica to the ISR except a newly elected leader. A replica leaves the ISR:
 
-    an ISR member whose ...         outcome
-    broker is fenced                leaves the ISR
-    directory is lost, or whose     leaves the ISR and is not eligible, because it may lack
-    machine crashed before a flush  acknowledged records
-    directory is stalled            leaves if another in-sync or eligible replica can lead
-    broker is shutting down         likewise
-    directory is full               leaves if a replica with free space stays in sync
+- if its broker is fenced;
+- if it may have lost records with its directory or in a crash, which also makes it ineligible to lead;
+- if its directory is stalled or its broker is shutting down, provided that another replica can safely lead;
+- if its directory is full, provided that a replica with free space stays in sync.
 
 If the ISR falls below min ISR, the high watermark stops advancing. The replicas that left therefore have all
 acknowledged records, and stay eligible (ELR) until the ISR has recovered. The leader is, in order of
 preference: the current leader; another ISR member; an eligible replica, which becomes the only ISR member;
 or, if the topic allows unclean elections, any live replica.
 
-`last_members` lists the replicas whose logs must be compared to find a leader when no replica is known to be
-complete. It gets the final members of the ISR and ELR when both become empty. It is also filled if a member
-returns from a crash while the partition has no leader, because the others may have crashed too. In that case
-it includes all live replicas as well, because one that restarted earlier may have been dropped from the ISR
-or ELR despite having the longest log.
+When no replica is known to be complete, the logs of the replicas in `last_members` are compared to find a
+leader. Normally these are the final members of the ISR and ELR. If a member returns from a crash while there
+is no leader, all live replicas are included too, because any of them may have the longest log.
 """
 
 from __future__ import annotations
@@ -101,7 +95,11 @@ class _View:
         return min(usable, key=lambda each: (self._trouble(each), self._place(each)), default=0)
 
     def best_of_any(self, known: Sequence[int]) -> int:
-        """Return the best replica for an unclean election, preferring those that were last in sync."""
+        """Return the best replica for an unclean election.
+
+        The replicas in `known` are preferred. If `known` is empty, those that were last in sync are
+        preferred.
+        """
         return self.best(known or self._partition.last_members) or self.best(self._partition.replicas)
 
     def staying(self, with_data: Sequence[int]) -> tuple[int, ...]:
@@ -157,7 +155,6 @@ def _after_a_crash(image: ClusterImage, partition: PartitionImage, known: tuple[
 def _without_members(partition: PartitionImage, known: tuple[int, ...]) -> LeaderAndIsr:
     """Return a state with no leader, an empty ISR and an empty ELR.
 
-    Its `last_members`, the replicas whose logs unclean recovery compares, are `known` or, if that is empty,
-    taken from `partition`.
+    `known` lists the candidates for unclean recovery. If it is empty, they are derived from `partition`.
     """
     return LeaderAndIsr((), (), 0, known or _members(partition, partition.last_members))

@@ -31,7 +31,7 @@ _NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transact
 _SEGMENT_BYTES = MIB
 """The segment size of internal topics.
 
-It is small because a partition's new leader replays the uncompacted active segment while commits wait.
+It is small to keep failover fast: a new leader must replay the active segment, which is never compacted.
 """
 
 

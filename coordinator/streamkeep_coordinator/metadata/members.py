@@ -6,13 +6,13 @@ from streamkeep_common.image import ClusterImage, PartitionImage
 
 
 def has_directory(image: ClusterImage, partition: PartitionImage, broker_id: int) -> bool:
-    """Return whether the replica's directory still exists. Its broker may be fenced."""
+    """Return whether the broker, even if fenced, still has the log directory that stores this partition."""
     broker = image.brokers.get(broker_id)
     return broker is not None and partition.directory_of(broker_id) in broker.directory_ids
 
 
 def is_usable(image: ClusterImage, partition: PartitionImage, broker_id: int) -> bool:
-    """Return whether the broker is live and has the replica's directory."""
+    """Return whether the broker is live and still has the log directory that stores this partition."""
     return image.is_live(broker_id) and has_directory(image, partition, broker_id)
 
 

@@ -113,23 +113,22 @@ def new_mirror(
 
 
 def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
-    """Return the metadata records that keep this cluster's producer ids apart from a mirror source's ids.
+    """Return the metadata records that keep this cluster's producer ids apart from those of mirrored data.
 
-    One record moves the next id to a point in the range OWN_PRODUCER_IDS that depends on the cluster id. No
-    record is needed if the ids have already reached that range.
+    The list is empty if that has already been done.
     """
     if image.next_producer_id >= OWN_PRODUCER_IDS.start:
         return []
+    # Hash the cluster id, so that each cluster continues from a different point in the range.
     position = int.from_bytes(sha256(image.cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)
     return [MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=OWN_PRODUCER_IDS[position]))]
 
 
 def check_may_change(topic: TopicImage, mirror_version: int) -> None:
-    """Raise unless mirroring lets the caller add partitions to the topic or change its mirrored settings.
+    """Check that the caller may add partitions to the topic or change its mirrored settings.
 
-    The process that copies the topic from another cluster passes the version of the topic's mirroring state
-    that it knows, and gets StaleMirrorVersionError if the topic has another version. Any other caller passes
-    0, and gets ReadOnlyTopicError unless the topic is writable.
+    Ordinary callers pass 0 as `mirror_version`, and get ReadOnlyTopicError if the topic is read-only. The
+    mirroring process passes a real version, and gets StaleMirrorVersionError if it is outdated.
     """
     if mirror_version:
         _check_version(topic, mirror_version)
@@ -179,9 +178,8 @@ def _changed(topic: TopicImage, change: MirrorChange) -> MirrorRecord:
     expected = len(topic.partitions) if is_promotion else 0
     if len(change.promotions) != expected:
         raise InvalidRequestError(
-            f"the request to change the mirror state of topic {topic.name} needs the promotion offsets of "
-            f"{expected} partitions, not {len(change.promotions)}: give one per partition when a topic "
-            "stops being a mirror, and none otherwise"
+            f"the request for topic {topic.name} has {len(change.promotions)} entries in 'promotions', not "
+            f"{expected}: give one per partition when a topic stops being a mirror, and none otherwise"
         )
     return _next_record(topic.name, before, change, [each.leader_epoch + 1 for each in topic.partitions])
 
@@ -192,11 +190,11 @@ def _next_record(
     """Return a topic's mirroring state after `change`. `epochs` has each partition's next leader epoch."""
     link = change.link or before.link
     if not link and change.state != TOPIC_WRITABLE:
-        raise InvalidRequestError(f"topic {name} needs the name of a mirror link")
+        raise InvalidRequestError(f"the change to topic {name} must name a mirror link in 'link'")
     if change.cuts and change.state not in MIRROR_STATES:
         raise InvalidRequestError(f"topic {name} can be truncated only while it is a mirror")
     if unknown := {cut.kind for cut in change.cuts} - set(CutKind.values()):
-        raise InvalidRequestError(f"unknown kind of truncation {min(unknown)} requested for topic {name}")
+        raise InvalidRequestError(f"cannot truncate topic {name}: unknown 'kind' value {min(unknown)}")
     cuts = [
         MirrorCut(
             partition=each.partition, offset=each.offset, kind=each.kind, leader_epoch=epochs[each.partition]
@@ -230,11 +228,10 @@ def _next_record(
 def _add_history(
     record: MirrorRecord, before: MirrorRecord, change: MirrorChange, epochs: Sequence[int]
 ) -> None:
-    """Fill in the history fields of `record`, the mirroring state that results from `change` to `before`.
+    """Set `generation` and `demotion_epochs` in `record`, a topic's new mirroring state.
 
-    `record.generation` counts how often the topic has gone from being a mirror to not being one. While the
-    topic is a mirror, `record.demotion_epochs` holds each partition's leader epoch from when it became one.
-    `epochs` supplies those values if it becomes a mirror now.
+    `generation` counts the times that the topic has stopped being a mirror. `demotion_epochs` are its
+    partitions' leader epochs at the time it became a mirror.
     """
     was_mirror, is_mirror = before.state in MIRROR_STATES, record.state in MIRROR_STATES
     generation = max(before.generation, change.generation)

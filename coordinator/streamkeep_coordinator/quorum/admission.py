@@ -146,7 +146,8 @@ def _check_append(request: AppendRequest, term: int) -> None:
     for entry in request.entries:
         if entry.index != index + 1 or not max(1, last_term) <= entry.term <= term:
             raise InvalidRequestError(
-                f"entry {entry.index} of term {entry.term} cannot follow {index} of term {last_term}"
+                f"invalid Raft append: entry {entry.index} of term {entry.term} cannot follow entry {index} "
+                f"of term {last_term}"
             )
         index, last_term = entry.index, entry.term
     if max(index, request.committed_index) > MAX_NUMBER:

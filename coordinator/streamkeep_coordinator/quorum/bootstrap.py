@@ -104,7 +104,7 @@ class Bootstrap:
         founder, address = members[0]
         if len(members) % 2 == 0:
             _logger.warning(
-                "%d coordinators tolerate no more failures than %d do: use 1, 3 or 5",
+                "a quorum of %d coordinators is no more fault-tolerant than one of %d: use 1, 3 or 5",
                 len(members),
                 len(members) - 1,
             )

@@ -60,7 +60,7 @@ def describe_quorum(
 
 
 def describe_self(driver: Driver, local: LocalCoordinator) -> ProbeResponse:
-    """Return this coordinator's identity and state, for a probe. It need not belong to a cluster yet."""
+    """Return this coordinator's identity and state. This works even before it has joined a cluster."""
     return ProbeResponse(
         coordinator_id=local.id,
         directory_id=local.directory_id,

@@ -237,7 +237,7 @@ class Driver:
         self._loop.start()
 
     def start_new_cluster(self, node: RaftNode) -> None:
-        """Switch to `node`, which holds the first entry of the cluster that this coordinator has created."""
+        """Replace the running Raft node with `node`, whose log starts a newly created cluster."""
         self._loop.start_new_cluster(node)
 
     def step(self, message: RaftMessage) -> None:
@@ -400,10 +400,7 @@ class CommitWaiters:
                 future.set_result(None) if wanted == term else future.set_exception(no_longer_active_error())
 
     def fail(self, message: str = _MAY_BE_LOST, *, after: int = 0) -> None:
-        """Fail the callers that wait for log entries beyond index `after`.
-
-        Callers of earlier entries keep waiting, because those entries are committed and will be applied.
-        """
+        """Raise UnavailableError in the callers that are waiting for log entries beyond index `after`."""
         for index in [index for index in self._waiting if index > after]:
             for _, future in self._waiting.pop(index):
                 if not future.done():

@@ -20,9 +20,7 @@ PROMOTION_LAG = 100
 """The maximum lag, in entries, at which a learner is promoted. This allows for entries in flight."""
 
 REPLACE_AFTER_TIMEOUTS = 2
-"""The number of election timeouts for which a member must be silent before it is replaced by the same
-coordinator with a new data directory.
-"""
+"""How many election timeouts a member's old data directory must be silent before a new one may replace it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,7 +63,9 @@ def without(quorum: QuorumRecord, coordinator_id: int) -> QuorumRecord:
     if len(staying) == len(quorum.members):
         raise InvalidQuorumChangeError(f"coordinator {coordinator_id} is not a member")
     if not any(each.voter for each in staying):
-        raise InvalidQuorumChangeError(f"coordinator {coordinator_id} is the last voter")
+        raise InvalidQuorumChangeError(
+            f"coordinator {coordinator_id} is the last voter and cannot be removed"
+        )
     return _quorum(quorum, staying)
 
 

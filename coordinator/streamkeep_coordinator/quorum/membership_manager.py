@@ -120,12 +120,12 @@ class MembershipManager:
     async def _probe(self, coordinator: CoordinatorAddress) -> ProbeResponse:
         """Ask a coordinator that is being added for its identity and state.
 
-        If the new coordinator is unreachable, this raises InvalidQuorumChangeError. UnavailableError would
-        make the admin client think that the active coordinator is down, and retry elsewhere.
+        Raises InvalidQuorumChangeError if that coordinator is unreachable.
         """
         try:
             return await probe_member(self._network, coordinator)
         except UnavailableError as error:
+            # Passing on UnavailableError would make the client think that the active coordinator is down.
             raise InvalidQuorumChangeError(error.message) from None
 
     # --- automatic changes ---

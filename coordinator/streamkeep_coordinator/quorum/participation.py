@@ -30,11 +30,11 @@ class Participation:
 
     @property
     def is_proven(self) -> bool:
-        """Whether this coordinator has shown that it is a working member: it has caught up and is a voter.
+        """Whether this coordinator is a voter that has caught up with the log at least once.
 
-        A rolling restart waits for this before it stops the next member. It stays true if the quorum is lost
-        later, in which case the coordinator serves its last known state.
+        A rolling restart waits for this before stopping the next coordinator.
         """
+        # This stays true if the quorum is lost later. The coordinator then serves its last known state.
         return self.has_caught_up and self._is_voter()
 
     @property

@@ -63,16 +63,16 @@ class PeerReports:
         return found
 
     def unlisted_directories(self, quorum: QuorumRecord) -> dict[int, bytes]:
-        """Return, by coordinator id, each member's actual data directory id if the quorum lists another one.
+        """Find the members whose data directory has been replaced, for example after a disk was wiped.
 
-        This happens when a coordinator's disk was wiped. Directories of other clusters are excluded, because
-        they must not be added to the quorum.
+        Returns the new directory ids by coordinator id.
         """
         found: dict[int, bytes] = {}
         for member in quorum.members:
             asked, refusal = self._refusals.get(member.coordinator_id, (member, RaftRefusal()))
             if refusal.error.code != errors_pb2.WRONG_DIRECTORY or asked.directory_id != member.directory_id:
                 continue
+            # A directory that belongs to another cluster must not be added to the quorum.
             is_ours = refusal.cluster_id in ("", self._local.identity.cluster_id)
             if is_ours and refusal.coordinator_id == member.coordinator_id:
                 found[member.coordinator_id] = refusal.directory_id

@@ -149,13 +149,10 @@ class RaftReceiver:
             self._handler.step(message)
 
     def _is_still_in(self, hello: RaftHello) -> bool:
-        """Return whether the peer that sent `hello` is still accepted, given the latest committed quorum.
-
-        If not, its stream is closed and it reconnects. It may then be accepted again, if it knows of a later
-        quorum in which it is a member.
-        """
+        """Return False if the peer that sent `hello` has since been removed from the quorum."""
         try:
             self._check(hello)
         except RemovedError:
+            # The peer will reconnect, and is accepted if it knows of a later quorum that includes it.
             return False
         return True

@@ -83,10 +83,7 @@ class Dependencies:
     network: Network
     clock: Clock
     running_clock: Clock
-    """The clock for peer timeouts.
-
-    It stands still while this process is suspended or its event loop is late.
-    """
+    """The clock for peer timeouts. It leaves out time in which this process is suspended or blocked."""
     rng: Random
     log_worker: Worker
     snapshot_worker: Worker
@@ -101,10 +98,9 @@ def listed(quorum: QuorumRecord | None, coordinator_id: int) -> QuorumMember | N
 
 
 class OwnMembership:
-    """Detects, from the log and from other members, that this coordinator has been removed from the quorum.
+    """Detects that this coordinator has been removed from the quorum.
 
-    It never concludes this while a leader is in contact, because log entries that have not arrived yet may
-    add this coordinator back. `silent_s` returns the seconds since a peer's last message.
+    Signs of removal are ignored while a leader is in contact, because later log entries may undo the removal.
     """
 
     def __init__(
@@ -116,6 +112,7 @@ class OwnMembership:
     ) -> None:
         self._driver = driver
         self._local = local
+        # Returns the seconds since a peer's last message.
         self._silent_s = silent_s
         self._silence_s = silence_s
         self._was_member = False
@@ -128,11 +125,8 @@ class OwnMembership:
             self._local.address = self._local.address or own.address
 
     def refused(self, refusal: RaftRefusal) -> None:
-        """Handle another coordinator's rejection of this one's Raft messages.
-
-        If the reason is that this coordinator was removed from the quorum, record the removal, unless a
-        leader is still in contact.
-        """
+        """Record this coordinator's removal from the quorum, if that is why a peer rejected it."""
+        # A leader that is still in contact may yet add this coordinator back.
         if refusal.error.code == errors_pb2.REMOVED and not self._has_live_leader():
             self._local.note_removed(from_proto(refusal.error).message)
 

@@ -14,16 +14,13 @@ from streamkeep_proto.v1.metadata_pb2 import QuorumMember, QuorumRecord
 from streamkeep_proto.v1.raft_pb2 import RaftHello, RaftMessage, RaftRefusal
 
 Peer = tuple[int, bytes]
-"""Coordinator id and data directory, which together identify a member."""
+"""A coordinator's id and the id of its data directory, which together identify a quorum member."""
 
 GUEST_TIMEOUT_S = 10.0
 """How long a connection to a coordinator outside the quorum (a guest) is kept after its last message."""
 
 MAX_GUESTS = 16
-"""The maximum number of connections to coordinators outside the quorum (guests).
-
-It exceeds the number of members that join or leave together.
-"""
+"""The maximum number of connections to coordinators outside the quorum, such as those joining or leaving."""
 
 
 class Peers(Protocol):

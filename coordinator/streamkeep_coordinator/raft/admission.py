@@ -1,9 +1,9 @@
 """Checks a Raft message's receiver, sender and term before it is handled (Raft thesis 3.3).
 
-A newer term is adopted, with two exceptions: a pre-vote does not start a term, and a candidate is ignored
-while the leader is alive (4.2.3). A message from an older term gets a response, so that its sender learns the
-newer term. Without that response, a node whose term is ahead would be stuck: it could not win an election,
-because the others have a leader, and it could not follow that leader, whose term is older.
+A newer term is adopted, except from a pre-vote, or from a candidate while the leader is alive (4.2.3).
+
+A message with an older term gets a response that carries this node's term. This makes an outdated leader step
+down. Without it, this node could neither follow that leader nor win an election against it.
 """
 
 from __future__ import annotations
@@ -23,8 +23,7 @@ FROM_LEADERS = frozenset({"append_request", "heartbeat", "snapshot_received", "t
 def admit(core: Core, message: RaftMessage, kind: str) -> bool:
     """Return whether to handle the Raft message.
 
-    As a side effect, this node may adopt the message's term if it is newer, or reply to the sender if it is
-    older.
+    This node may also adopt a newer term from the message, or reply to a message with an older term.
     """
     if message.receiver != core.id or message.receiver_directory_id != core.config.directory_id:
         return False
@@ -42,14 +41,11 @@ def admit(core: Core, message: RaftMessage, kind: str) -> bool:
 
 
 def _is_impostor(core: Core, message: RaftMessage) -> bool:
-    """Return whether a message from a non-member claims leadership and contradicts this node's state.
-
-    A non-member can be the real leader, if this node has not yet received the quorum change that added it. A
-    real leader never contradicts this node, though, so such a message can be ignored. The same contradiction
-    from a member violates an invariant and stops the process.
-    """
+    """Return whether the message comes from a non-member that falsely claims to be the leader."""
     if core.members.lists(message.sender, message.sender_directory_id):
         return False
+    # A non-member may be a real leader whose addition has not reached this node yet, but a real leader never
+    # contradicts this node's state. Such a contradiction from a member stops the process instead.
     log = core.log
     is_rival = message.term == core.term and core.leader not in (0, message.sender)
     drops_committed = any(

@@ -63,7 +63,7 @@ class Core:
         self.write_ticks = 0
         """The age in ticks of the write in progress, or 0 if there is none."""
         self.usual_write_ticks = 0
-        """Ticks that the last write took. A leader raises this while all voters' writes are as slow."""
+        """How many ticks a disk write is expected to take, based on the last write."""
         self.messages: list[RaftMessage] = []
         self.messages_when_durable: list[RaftMessage] = []
         self.reads: list[tuple[int, int]] = []

@@ -28,11 +28,8 @@ def on_append_request(core: Core, message: RaftMessage) -> None:
 
 
 def on_heartbeat(core: Core, message: RaftMessage) -> None:
-    """Respond to the leader's heartbeat immediately, without waiting for pending disk writes.
-
-    A crash may then make this node forget the leader's term. That is safe, because a majority has durably
-    voted for that leader.
-    """
+    """Respond to the leader's heartbeat immediately, without waiting for pending disk writes."""
+    # Forgetting this term in a crash is safe: the majority that elected the leader has it on disk.
     core.follow(message)
     core.log.commit_to(message.heartbeat.committed_index)
     core.answer(message, heartbeat_response=HeartbeatResponse(round=message.heartbeat.round))

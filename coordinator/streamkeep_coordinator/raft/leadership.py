@@ -40,9 +40,7 @@ class Leadership:
     round_number: int = 0
     """The sequence number of the latest round of heartbeats, in which one is sent to every follower."""
     waiting_reads: list[Reader] = field(default_factory=list)
-    """Linearizable reads for which no confirming heartbeats have been sent yet. They arrived after the latest
-    heartbeats, or before the term's first commit.
-    """
+    """Linearizable reads that are waiting for the next round of heartbeats to be sent."""
     read_batches: deque[ReadBatch] = field(default_factory=deque)
     transfer_target: int = 0
     transfer_tick: int = 0

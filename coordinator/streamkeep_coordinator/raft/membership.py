@@ -40,7 +40,9 @@ def check_change(old: QuorumRecord | None, new: QuorumRecord) -> None:
     if not _voters(new):
         raise QuorumChangeError("a quorum needs a voter")
     if old is not None and old.cluster_epoch != new.cluster_epoch:
-        raise QuorumChangeError("the cluster's epoch changes only when it is recovered by force")
+        raise QuorumChangeError(
+            "a quorum change must keep the cluster epoch: only forced recovery changes it"
+        )
     if old is not None and _voters(old) and len(_voters(old) ^ _voters(new)) > 1:
         raise QuorumChangeError("only one voter can be added or removed at a time")
 

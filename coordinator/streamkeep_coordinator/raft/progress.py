@@ -99,12 +99,9 @@ class Progress:
         self.acked_round = max(self.acked_round, round_number)
 
     def heartbeat_answered(self) -> None:
-        """Resume sending appends to the follower, because it has answered a heartbeat.
-
-        If earlier appends are still unacknowledged, they may have been lost, so the follower is marked as
-        stalled.
-        """
+        """Resume replication to a follower that has answered a heartbeat."""
         self.is_waiting = False
+        # Unacknowledged appends may have been lost. The flag allows an empty append to find out.
         self.is_stalled = self.state is ProgressState.REPLICATE and self.match_index < self.next_index - 1
 
     def probe(self) -> None:

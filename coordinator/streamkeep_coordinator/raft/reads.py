@@ -53,7 +53,7 @@ def on_read_response(core: Core, message: RaftMessage) -> None:
 def is_round_due(core: Core, leadership: Leadership) -> bool:
     """Return whether the leader should send heartbeats now, to confirm its leadership for waiting reads.
 
-    It should not while earlier reads are still waiting for their heartbeats to be acknowledged.
+    Only one such round of heartbeats is in flight at a time.
     """
     return bool(leadership.waiting_reads) and core.is_active and not leadership.read_batches
 

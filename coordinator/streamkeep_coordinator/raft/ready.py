@@ -38,7 +38,7 @@ class Ready:
     """The I/O that the Raft node's caller must perform now. Each item is returned only once."""
 
     messages: list[RaftMessage] = field(default_factory=list)
-    """Messages to send immediately, because they do not depend on the write."""
+    """Messages to send immediately, without waiting for any disk write."""
     write: Write | None = None
     """The next write, or None if one is in progress or there is nothing to write."""
     committed: list[RaftEntry] = field(default_factory=list)

@@ -18,10 +18,7 @@ from streamkeep_coordinator.raft.roles import Event
 from streamkeep_proto.v1.raft_pb2 import AppendRequest, Heartbeat, RaftMessage
 
 MAX_EXCUSED_TIMEOUTS = 16
-"""The most extra time, in election timeouts, that a leader waits for its disk before giving up leadership.
-
-The extra time applies when writes are slow in general, because then a new leader would do no better.
-"""
+"""The most extra time, in election timeouts, that a leader with a usually slow disk gets for a write."""
 
 
 def tick(core: Core, leadership: Leadership) -> None:
@@ -38,13 +35,10 @@ def tick(core: Core, leadership: Leadership) -> None:
 
 
 def heartbeat(core: Core, leadership: Leadership) -> None:
-    """Send a heartbeat to every follower (Raft thesis 6.4).
-
-    The commit index in a heartbeat is capped at the follower's match index, because a follower does not check
-    on a heartbeat that its log matches the leader's.
-    """
+    """Send a heartbeat to every follower (Raft thesis 6.4)."""
     leadership.round_number += 1
     for peer, progress in leadership.progress.items():
+        # Cap the commit index, because a heartbeat has no check that the follower's log matches.
         committed = min(progress.match_index, core.log.committed_index)
         body = Heartbeat(committed_index=committed, round=leadership.round_number)
         core.send(peer, progress.directory_id, heartbeat=body)
@@ -126,13 +120,13 @@ def _has_active_quorum(core: Core) -> bool:
 def _may_await_write(core: Core, leadership: Leadership) -> bool:
     """Return whether this node may stay leader while its disk write is pending.
 
-    A leader whose disk hangs cannot apply entries, yet gets no error. Once the write is overdue, this starts
-    a leadership transfer, and one election timeout later it returns False. A write is overdue only if it has
-    also taken much longer than usual, because a transfer does not help when all disks are slow.
+    If the write takes far too long, this first tries to transfer leadership, and later returns False.
     """
     others = (leadership.progress[voter] for voter in core.members.voters if voter != core.id)
     if all(progress.match_index <= core.log.stable_index for progress in others):
         core.usual_write_ticks = max(core.usual_write_ticks, core.write_ticks)
+    # A hung disk gives no error, so a write is overdue after an election timeout. It gets longer if writes
+    # are usually slow, because a transfer does not help when all disks are slow.
     timeout_ticks = core.config.election_ticks
     excused_ticks = min(3 * core.usual_write_ticks, MAX_EXCUSED_TIMEOUTS * timeout_ticks)
     overdue_ticks = core.write_ticks - timeout_ticks - excused_ticks

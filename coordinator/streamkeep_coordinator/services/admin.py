@@ -269,9 +269,8 @@ class AdminService:
     ) -> TopicsResponse:
         """Execute a command that changes topics, and return its response.
 
-        If the whole command fails, the `response` class is used to build an error response. `is_done` says
-        that the change is really made, as opposed to a dry run. Each successful outcome then gets the
-        metadata log index at which it takes effect.
+        `response` builds the reply if the whole command fails. Pass `is_done=False` for a dry run, and
+        `is_long=True` to run a slow command on another thread.
         """
         try:
             done = await self._controller.execute(command, is_long=is_long)

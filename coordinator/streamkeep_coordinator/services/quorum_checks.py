@@ -44,7 +44,7 @@ def check_add(view: DescribeQuorumResponse, coordinator: CoordinatorAddress) -> 
             )
         if member.address == coordinator.address:
             raise InvalidQuorumChangeError(
-                f"{member.address} is the address of coordinator {member.coordinator_id}, which is a member"
+                f"{member.address} is the address of coordinator {member.coordinator_id}: use another one"
             )
     if len(view.members) >= MAX_MEMBERS:
         raise InvalidQuorumChangeError(f"a quorum can have at most {MAX_MEMBERS} members: remove one first")

@@ -211,15 +211,12 @@ class SessionService:
                 sessions.registration_ended(continued, self._clock.monotonic())
 
     async def _check_is_free(self, session_manager: SessionManager, register: RegisterBroker) -> None:
-        """Raise BrokerIdInUseError if another live process has this broker id.
-
-        That error makes the broker exit, so a majority must first confirm that this coordinator is still
-        active. A coordinator that was suspended and replaced could otherwise report a session that ended long
-        ago.
-        """
+        """Raise BrokerIdInUseError if another live process has this broker id."""
         try:
             session_manager.sessions.check_may_register(register.broker_id, register.incarnation_id)
         except BrokerIdInUseError:
+            # This error makes the broker exit, so it must not come from outdated sessions. Check with a
+            # majority that this coordinator is still the active one.
             await self._controller.confirm()
             check_cluster(self._controller.image, register)  # prefer the cluster mismatch error
             raise

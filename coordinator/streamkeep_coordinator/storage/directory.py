@@ -3,9 +3,8 @@
 A directory is *unformatted* until `format` writes a cluster id into it; until then it has neither voted nor
 acknowledged anything. Its `directory_id` is chosen at creation and never reused.
 
-A damaged directory is abandoned as a whole. `quarantine` moves its files into a `damaged-<n>` subdirectory,
-starting with the identity. A crash partway through therefore leaves a directory without an identity, which
-also counts as damaged, and never one that has the old identity but lacks votes or entries.
+A damaged directory is abandoned as a whole: `quarantine` moves its files into a `damaged-<n>` subdirectory.
+The identity file moves first, so after a crash midway the directory still counts as damaged.
 """
 
 from __future__ import annotations

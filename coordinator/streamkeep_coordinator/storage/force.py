@@ -4,8 +4,8 @@ Use it when a majority of the voters is permanently lost. All entries in the dir
 committed, although it may lack the latest changes and may contain entries that were never committed. The
 cluster keeps its id and gets a new epoch, so that former coordinators are rejected if they return.
 
-The epoch is written to the identity before the quorum is written to the log. A crash in between leaves a
-coordinator that the others reject. Running the recovery again completes it with another new epoch.
+If the recovery is interrupted, run it again. The new epoch is saved first, so the other coordinators reject a
+half-recovered one.
 """
 
 from __future__ import annotations
@@ -98,8 +98,8 @@ def _plan(
     before = [each for each in former.members if (each.coordinator_id, each.directory_id) == own]
     if not before:
         raise CannotRecoverError(
-            f"coordinator {identity.coordinator_id} with this directory is not a member of the latest "
-            "quorum in its log: use the data directory of a member"
+            f"this data directory of coordinator {identity.coordinator_id} is not a member of the latest "
+            "quorum: run the recovery on another coordinator"
         )
     last_index, last_term = _last(found)
     planned = ForcedRecovery(

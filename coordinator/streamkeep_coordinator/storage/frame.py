@@ -91,9 +91,9 @@ class BadFrameError(Exception):
 def pack_frame(
     index: int, term: int, durable: int, payload: bytes = b"", *, kind: FrameKind = FrameKind.ENTRY
 ) -> bytes:
-    """Serialize a frame.
+    """Serialize a frame. For a log entry, `durable` is the highest index already flushed to disk.
 
-    An ENTRY frame without a payload is a seal, which records that a flush has completed.
+    An ENTRY frame without a payload marks the end of a flush.
     """
     assert len(payload) <= MAX_PAYLOAD_BYTES, f"a payload of {len(payload)} bytes"
     fields = _FIELDS.pack(kind, len(payload), index, term, durable, crc32c(payload))

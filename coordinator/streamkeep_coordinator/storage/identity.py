@@ -58,7 +58,7 @@ def unpack_identity(data: bytes) -> Identity:
             raise BadIdentityError("the identity file's checksum does not match its contents")
         if fields["format"] != FORMAT:
             raise UnknownFormatError(
-                f"it has format {fields['format']}; this version supports format {FORMAT}"
+                f"the identity file has format {fields['format']}; this version supports format {FORMAT}"
             )
         return _identity(fields)
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):

@@ -50,7 +50,7 @@ MAX_SEGMENT_BYTES = 144 * MIB
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """The position up to which the newest log segment is known to be flushed, and the log's state there."""
+    """The last known flush in the newest log segment: its byte position, and the Raft state at that point."""
 
     position: int
     end: int

@@ -1,9 +1,9 @@
-"""Marks record in a separate file how much of the log was durable.
+"""The marks file, which records how much of the Raft log has been flushed.
 
-Without them, a log that was cut off at a frame boundary would look complete. A mark is appended after each
-log flush but is not flushed itself. A power failure may lose the latest marks, which is safe because older
-marks require less of the log. The file always has at least one mark: it is created before the directory joins
-a cluster, and is replaced atomically at every startup and whenever it grows large.
+Recovery uses it to notice a log that has lost its end. One record, called a mark, is appended after each log
+flush. Marks are not flushed themselves: losing the latest ones only makes the check less strict.
+
+The file always has at least one mark. It is replaced atomically at startup and whenever it grows large.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Marks:
 
 
 def newest_mark(path: Path, data: bytes) -> Mark:
-    """Return the last valid record of the log's durable state in `data`, the contents of the marks file.
+    """Return the last valid mark in the file contents `data`. A mark says how much of the log was flushed.
 
     Raises CorruptFileError if there is none.
     """

@@ -1,9 +1,10 @@
-"""Snapshot files, which store the image at an index in chunks to avoid one huge message.
+"""Snapshot files, which store the cluster metadata as of one log index.
 
-A snapshot is written to a temporary file, flushed and renamed, so a file with its final name is complete.
-Each chunk has a checksum, and an end marker (a seal frame) closes the file. Only the latest snapshot is kept.
-A snapshot received from another coordinator has a different suffix, and takes effect only once a log segment
-has been created that starts right after the snapshot's index (storage.py).
+A snapshot consists of checksummed chunks and an end marker. It is written to a temporary file, flushed and
+renamed, so a file with its final name is complete. Only the latest snapshot is kept.
+
+A snapshot received from another coordinator has a different suffix. Recovery ignores it unless the log has
+already been restarted from that snapshot.
 """
 
 from __future__ import annotations
@@ -153,10 +154,7 @@ def remove_older(disk: Disk, directory: Path, snapshot_id: SnapshotId) -> None:
 
 
 def remove_others(disk: Disk, directory: Path, counts: Path | None) -> None:
-    """Remove all snapshot files, including unfinished ones, except the current one.
-
-    `counts` is the path of the snapshot to keep, or None to keep none.
-    """
+    """Remove all snapshot files, even unfinished ones, except the file at the path `counts`, if given."""
     for name in disk.list_directory(directory):
         if name.startswith("snapshot-") and directory / name != counts:
             disk.remove_file(directory / name)
@@ -179,12 +177,10 @@ def read_snapshot(disk: Disk, path: Path, snapshot_id: SnapshotId) -> Iterator[M
 
 
 def _read(file: DiskFile, position: int, snapshot_id: SnapshotId) -> Frame:
-    """Read and verify the chunk of a snapshot file at byte `position`. Raises CorruptFileError.
-
-    The `position` field of the returned frame is 0, not its position in the file.
-    """
+    """Read and verify the frame at byte `position` of a snapshot file. Raises CorruptFileError."""
     try:
         size = read_size(file.read(position, HEADER_BYTES))
+        # The frame is parsed from its own buffer, so its `position` field is 0.
         frame = read_frame(file.read(position, size), 0)
     except BadFrameError as error:
         raise CorruptFileError(file.path, position, str(error)) from None

@@ -1,12 +1,8 @@
-"""A coordinator's persistent state: the log, the latest snapshot, the hard state and durability marks.
+"""A coordinator's persistent state: the Raft log, the latest snapshot, and the current term and vote.
 
-A *mark* records in a separate file how much of the log is durable. A *seal* is a frame appended to the log
-after each flush, and also ends a snapshot. The log's *generation* increases whenever the log is truncated or
-replaced, and is stored in each segment's header (its START frame).
-
-`recover` either returns everything that was ever durable, or raises CorruptFileError with the file and byte
-position. The caller then quarantines the files and starts with a new directory id (directory.py). Nothing is
-repaired by guessing.
+`recover` returns everything that was ever durable, or raises CorruptFileError. It never guesses. Two kinds of
+record tell it what was flushed: a *seal* follows each flush in the log, and a *mark* repeats that fact in a
+separate file.
 
 | finding                                                          | treatment                          |
 |------------------------------------------------------------------|------------------------------------|
@@ -19,17 +15,14 @@ repaired by guessing.
 | the log ends before the snapshot or contradicts its last entry   | corruption                         |
 | there is a gap between the snapshot and the log                  | corruption: files are missing      |
 | the same, but a received snapshot ends where the log starts      | that snapshot is used              |
-| a higher generation has made segments or entries obsolete        | the interrupted change is finished |
-| temporary files were never renamed                               | never acknowledged: removed        |
+| a truncation or replacement of the log was interrupted           | it is finished                     |
+| temporary files were never renamed                               | removed                            |
 | a log or snapshot with a missing, bad or unformatted identity    | corruption (directory.py)          |
 
-One case goes undetected. Seals and marks are flushed only with the next write. If a power failure loses the
-latest of both, *and* the disk also loses or damages the write before them, that write appears never to have
-happened. The same applies to a log that is cut off exactly at the latest surviving mark.
+One loss goes undetected. If the newest seal and mark are lost together with the write that they describe,
+that write appears never to have happened. This takes a disk fault, because the write itself was flushed.
 
-Installing a snapshot is atomic. Once the received file is durable (`ReceivedSnapshot.finish`), a segment is
-created that `replaces` all earlier ones. Old segments and snapshots are then removed, and a crash before
-their removal is harmless.
+Installing a snapshot is atomic: it takes effect when a new log segment is created to replace the old ones.
 """
 
 from __future__ import annotations
@@ -99,8 +92,7 @@ class Storage:
     def recover(self) -> Recovered:
         """Repair any interrupted write and return the durable state.
 
-        Raises CorruptFileError, without changing anything, if the log is damaged, or the file that records
-        how much of the log is durable.
+        Raises CorruptFileError, without changing anything, if the stored files are damaged.
         """
         self._disk.sync_directory(self._directory)  # a visible rename may not be durable yet
         scan, found = self._read()

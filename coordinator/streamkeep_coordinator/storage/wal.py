@@ -164,7 +164,7 @@ class Wal:
         self._file = self._disk.open(path)
 
     def _flush_tail(self, sealed: Sealed, tail: bytes) -> None:
-        """Rewrite and flush `tail`, the end of the newest segment, which may exist only in the page cache."""
+        """Make `tail` durable. It is the part of the newest segment after the last known flush, `sealed`."""
         old = self._chain[-1]
         if not tail:
             self._cut(old.first, sealed.position)
@@ -172,6 +172,7 @@ class Wal:
             file.append([self._seal()])
             file.sync()
             return
+        # The tail may exist only in the page cache, so write it again to a new segment.
         start = Start(sealed.last_index, sealed.last_term, sealed.hard_state, old.generation + 1)
         if start.first == old.first:
             self._chain.pop()

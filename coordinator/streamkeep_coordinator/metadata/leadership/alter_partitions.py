@@ -1,9 +1,10 @@
 """Handles the ISR changes that partition leaders propose, as a compare-and-set on the partition epoch.
 
-A proposal lists each member with the broker epoch at which the leader saw it in sync. A broker that has
-restarted since then is therefore not added to the ISR. Current members that are not listed leave the ISR. If
-the ISR falls below min ISR, they become eligible leader replicas (KIP-966). Proposing the current ISR only
-increments the partition epoch, which lets a leader learn the state after a lost response.
+A proposal lists each replica with its broker epoch, so a broker that has since restarted is not added.
+Replicas that are not listed leave the ISR. If that takes the ISR below min ISR, the removed replicas stay
+eligible to lead (KIP-966).
+
+A leader that missed a response can propose the unchanged ISR to learn the current state.
 """
 
 from __future__ import annotations
@@ -127,11 +128,7 @@ class _Altering:
                 raise IneligibleReplicaError(f"broker {member.broker_id} cannot be in sync: it {trouble}")
 
     def _trouble(self, current: PartitionImage, member: InSyncMember) -> str | None:
-        """Return why a broker may not be in the proposed ISR, or None if it may.
-
-        A disk problem or a shutdown only keeps a broker from joining the ISR. If such a broker is still in
-        the ISR, it was kept there because no other replica could replace it.
-        """
+        """Return why a broker may not be in the proposed ISR, or None if it may."""
         broker = self._image.brokers.get(member.broker_id)
         if broker is None or member.broker_id not in current.replicas:
             return "has no replica"
@@ -139,6 +136,8 @@ class _Altering:
             return f"is at epoch {broker.broker_epoch}, not {member.broker_epoch}"
         if broker.fenced:
             return "is fenced"
+        # A shutdown or disk problem only bars joining. A current member with such a problem was kept in the
+        # ISR because no other replica could replace it.
         if member.broker_id in current.isr:
             return None
         if member.broker_id in self._leaving:

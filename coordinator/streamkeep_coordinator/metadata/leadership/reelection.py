@@ -36,8 +36,8 @@ def reelect_partitions_of(
 ) -> list[MetadataRecord]:
     """Return the records that update the leaders and ISRs of a broker's partitions after its state changes.
 
-    `rebooted` means that the broker may have lost unflushed data. If `topic_ids` is given, only those topics
-    are updated. With `only_led`, a partition is changed only if it has a leader afterwards.
+    `rebooted` means that the broker may have lost unflushed data. `topic_ids` limits the update to those
+    topics. `only_led` skips any change that would leave a partition without a leader.
     """
     settling = _Reelection(image, leaving, rebooted=broker_id if rebooted else 0, only_led=only_led)
     topics = image.topics_of(broker_id)

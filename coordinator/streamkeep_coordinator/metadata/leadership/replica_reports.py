@@ -1,11 +1,10 @@
 """Handles replica reports from brokers: damage, and log end offsets for unclean recovery.
 
-A damaged replica leaves the ISR and ELR if other replicas have its data. It can then be deleted and copied
-again under a new leader epoch, so that acknowledgements for the old copy no longer count.
+A damaged replica leaves the ISR and ELR if other replicas have its data. It is then copied again under a new
+leader epoch, so that its old acknowledgements no longer count.
 
-If the damaged replica is the last one in the ISR and ELR, it is kept, because partial data is better than
-none. The exception is an empty replica, which must not lead because its followers would truncate their logs.
-In that case, all replicas are asked for their log end offsets, and the longest log wins.
+The last replica in the ISR and ELR stays even if damaged, because partial data is better than none. If it has
+lost all its data, though, the replica with the longest log is elected instead.
 """
 
 from __future__ import annotations
@@ -81,7 +80,10 @@ def _check(found: Found, broker_id: int, report: ReplicaReport) -> None:
 
 
 def _without(image: ClusterImage, found: Found, broker_id: int) -> LeaderAndIsr | None:
-    """Return the partition's state without the damaged replica, or None if no other replica has its data."""
+    """Return the partition's leader and ISR after removing the damaged replica on `broker_id`.
+
+    Returns None if no other replica has the data.
+    """
     isr = tuple(each for each in found.partition.isr if each != broker_id)
     elr = tuple(each for each in found.partition.elr if each != broker_id)
     if not isr and not elr:

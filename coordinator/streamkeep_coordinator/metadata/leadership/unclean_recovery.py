@@ -1,11 +1,11 @@
 """Unclean recovery, which elects the replica with the longest log when the ISR and ELR are empty.
 
-The last members of the ISR and ELR report their log end offsets. Once every member that still has its
-directory has reported, the one with the highest last epoch, and then the highest log end offset, is elected.
-Records held only by the other members are lost, so the election is logged as possible data loss. Recovery
-waits for a member that is merely offline. An operator who does not want to wait can request an unclean
-election among the live replicas that have reported. If all members' logs are empty, the remaining replicas
-are asked too, because a slightly lagging replica would otherwise truncate its whole log.
+The last members of the ISR and ELR report their last epoch and log end offset, and the highest pair wins. The
+election is logged as possible data loss. Recovery waits for every member that still has its log directory,
+even an offline one. An operator can skip the wait by requesting an unclean election.
+
+If all these members have empty logs, the other replicas are asked too. Electing an empty leader would make
+them discard their records.
 
 This module is pure. The active coordinator keeps reports in memory, and brokers resend them to its successor.
 """
@@ -41,7 +41,7 @@ class _Report(NamedTuple):
 
 
 class _Waiting(NamedTuple):
-    """The log end offsets that one partition's replicas have reported, valid only at this partition epoch."""
+    """The log end offsets collected so far for one leaderless partition, valid only at `partition_epoch`."""
 
     partition_epoch: int
     reports: dict[int, _Report]
@@ -147,9 +147,9 @@ def _reach(
 
 
 def elect_winners(image: ClusterImage, winners: Mapping[Key, Winner]) -> Decision[int]:
-    """Make the replicas that unclean recovery chose the leaders. The result is the number elected.
+    """Elect the `winners` of unclean recovery as leaders. The result is the number elected.
 
-    Partitions that have changed since the choice are skipped.
+    A partition is skipped if it has changed since its winner was chosen.
     """
     changes = PartitionChanges()
     placement = Placement(image)

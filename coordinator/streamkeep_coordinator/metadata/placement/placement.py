@@ -46,7 +46,7 @@ def fenced_candidates(image: ClusterImage) -> list[BrokerImage]:
 
 
 def roomy_directories(broker: BrokerImage) -> list[bytes]:
-    """Return the broker's directories that are neither full nor stalled, in registration order."""
+    """Return the broker's log directories that are neither full nor unresponsive, in registration order."""
     return [each for each in broker.directory_ids if not broker.is_full(each) and not broker.is_stalled(each)]
 
 

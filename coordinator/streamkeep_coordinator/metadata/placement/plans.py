@@ -181,10 +181,9 @@ class EmptyBrokerTargets:
                 yield topic.name, number
 
     def target(self, topic: TopicImage, partition: PartitionImage) -> Placed:
-        """Replace this broker's replica with one on another broker, at the same position in the list.
+        """Return the partition's replicas, with another broker in place of the one that is being emptied.
 
-        If the preferred leader is replaced, the replica whose broker leads the fewest partitions moves to the
-        front. Raises InvalidReplicaAssignmentError if no other broker is available.
+        Raises InvalidReplicaAssignmentError if no other broker is available.
         """
         check_idle(topic, partition)
         kept = [each for each in partition.replicas if each != self._broker_id]
@@ -197,6 +196,7 @@ class EmptyBrokerTargets:
             )
         at = partition.replicas.index(self._broker_id)
         replicas = [*kept[:at], *found.replicas, *kept[at:]]
+        # The preferred leader was replaced, so prefer the broker that leads the fewest partitions.
         if at == 0:
             leader = self._placement.lead(replicas)
             replicas = [leader, *(each for each in replicas if each != leader)]

@@ -4,13 +4,13 @@ During a reassignment, the replica list holds the target replicas in order, foll
 The reassignment completes in the same change that brings the last target replica into sync. Cancelling drops
 the replicas being added; as in Kafka, the original replica order is not restored.
 
-A reassignment does not wait for a retained replica that is offline, provided that no in-sync replica is being
-removed. Otherwise two permanently lost brokers would each prevent the other from being emptied.
+A reassignment does not wait for an offline replica that it keeps, unless it removes an in-sync replica. This
+lets an operator replace two dead brokers one after the other.
 
 A replica that moves to another log directory on the same broker is copied again from the leader. It leaves
 the ISR until then, and the leader epoch increases so that acknowledgements from the old copy no longer count.
 
-This module is pure. Plans and users choose the target replicas.
+This module does no I/O, and its callers choose the target replicas.
 """
 
 from __future__ import annotations
@@ -91,8 +91,7 @@ def cancel_reassignment(
 ) -> MetadataRecord:
     """Return the record that drops the replicas being added, even if one is in sync or is the leader.
 
-    Raises InvalidReplicaAssignmentError if no original replica can lead now, because the dropped replicas may
-    have records that the others lack.
+    Raises InvalidReplicaAssignmentError if that would leave the partition without a leader.
     """
     assert partition.is_moving, "no reassignment is in progress"
     before = _only(partition, [each for each in partition.replicas if each not in partition.adding_replicas])

@@ -67,10 +67,10 @@ def with_directories(image: ClusterImage, partition: PartitionImage, placement: 
 def record_unclean_leader(
     partition: PartitionImage, placed: PartitionImage, leader_and_isr: LeaderAndIsr, changes: PartitionChanges
 ) -> None:
-    """Add the result of an unclean election to `changes`, along with any new log directories.
+    """Add the result of an unclean election to `changes`.
 
-    `placed` is the partition with new directories for the replicas that lost theirs. Those replicas can be
-    rebuilt now that there is a leader to copy from.
+    `placed` is a copy of `partition` in which lost log directories have been replaced. The replacements are
+    recorded too.
     """
     if placed.directory_ids == partition.directory_ids:
         changes.add(Change(partition, leader_and_isr))

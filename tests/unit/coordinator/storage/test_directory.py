@@ -250,7 +250,7 @@ def test_a_directory_of_another_format_is_refused_and_left_as_it_is() -> None:
     disk.make_directories(DIRECTORY)
     identity = json.dumps({"cluster_id": CLUSTER, "coordinator_id": 1, "format": 1}).encode()
     disk.write_file(DIRECTORY / "identity.json", identity)
-    with pytest.raises(DataDirectoryError, match="by another version: it has format 1"):
+    with pytest.raises(DataDirectoryError, match="by another version: the identity file has format 1"):
         directory(disk).open(1)
     assert disk.read_file(DIRECTORY / "identity.json") == identity
 
