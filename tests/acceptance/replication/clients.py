@@ -109,7 +109,12 @@ class _Teller:
 
     async def send(self, producer: Producer, value: int) -> None:
         index = self._writing.send(value, self._run.now_s())
-        delivery = await producer.send(TOPIC, encoded(value), partition=self._writing.partition)
+        try:
+            delivery = await producer.send(TOPIC, encoded(value), partition=self._writing.partition)
+        except StreamkeepError as error:  # The topic could not be looked up, so the record must be in no log.
+            self._run.refusals[f"send: {type(error).__name__}"] += 1
+            self._writing.refuse(index, self._run.now_s())
+            return
         self._deliveries.put_nowait((index, delivery))
 
     async def end(self) -> None:
