@@ -40,8 +40,10 @@ def _wires(settings: BrokerSettings, tls: TlsContexts | None) -> Network:
 
 
 def _leave_descriptors(settings: BrokerSettings) -> BrokerSettings:
-    """Cap `max_open_files` so that half of the process's file descriptors remain available for
-    connections."""
+    """Limit the log files that the broker keeps open to half of the process's file descriptor limit.
+
+    The other half is left for connections.
+    """
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if limit == resource.RLIM_INFINITY or settings.max_open_files <= limit // 2:
         return settings

@@ -149,8 +149,9 @@ def _units(tied: list[TopicImage]) -> tuple[Unit, ...]:
 
 
 def _replica_racks(image: ClusterImage, kinds: tuple[UnitKind, ...]) -> dict[Unit, frozenset[str]]:
-    """Return, for each set of partitions that are assigned together, the racks with a replica of
-    all of them.
+    """Return the racks that have a replica of each partition.
+
+    Co-partitioned partitions are assigned as one unit, so a rack counts only if it has all of them.
     """
     return {
         unit: frozenset.intersection(*(_racks(image, each) for each in unit))

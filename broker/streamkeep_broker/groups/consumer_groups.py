@@ -166,12 +166,9 @@ class ConsumerGroups:
         self._find(group, member_id)[2].last_seen_s = self._clock.monotonic()
 
     def heartbeat(self, group: str, member_id: str, heartbeat: MemberHeartbeat) -> None:
-        """Respond to a member's heartbeat.
-
-        A response lets the member consume for another session timeout, so only the group's current
-        coordinator may send one. A broker that has lost contact with the metadata quorum may have been
-        replaced in that role, so it first confirms that it has not been.
-        """
+        """Respond to a member's heartbeat."""
+        # A response lets the member keep consuming, so a broker that may have been replaced as the group
+        # coordinator must first confirm its leadership.
         presence = self._find(group, member_id)[2]
         presence.heartbeat(heartbeat, self._clock.monotonic())
         if presence.stream is None:

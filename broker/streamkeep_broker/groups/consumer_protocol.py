@@ -82,6 +82,7 @@ class _Reader:
         start, self._position = self._position, self._position + size
         if size < 0 or self._position > len(self._data):
             raise ValueError(
-                f"the consumer protocol message has no room for a field of {size} bytes at position {start}"
+                f"the consumer protocol message has no room for a field of {size} bytes at position {start}; "
+                "it is truncated or malformed"
             )
         return self._data[start : self._position]

@@ -209,7 +209,7 @@ class Group:
 
     @property
     def offsets_are_provisional(self) -> bool:
-        """Whether all of the group's offsets are automatically saved start positions, not real commits."""
+        """Whether the group's offsets only record where its consumers started, with no progress committed."""
         is_provisional = (each.metadata == PROVISIONAL_METADATA for each in self.offsets.values())
         return bool(self.offsets) and not self.producers and all(is_provisional)
 
@@ -229,7 +229,7 @@ class Group:
             self.producers[producer_id] = record
 
     def hold(self, member: Member, record: MemberAssignmentRecord) -> None:
-        """Set the member's epoch, the partitions that it owns and its target assignment from `record`."""
+        """Apply a stored assignment to the member: its epoch, owned partitions and target partitions."""
         self._free(member)
         member.epoch = record.member_epoch
         member.held = {

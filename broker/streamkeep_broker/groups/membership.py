@@ -1,7 +1,7 @@
 """Group membership: joining, rejoining, replacing a static member, and leaving. Pure.
 
-These functions return changes, which take effect when they are applied. Any change that affects the
-assignment raises the group epoch; `assignment` then computes the new targets.
+These functions only return changes, which the caller applies. A change that needs a rebalance raises the
+group epoch.
 """
 
 from __future__ import annotations
@@ -190,11 +190,8 @@ def _replace(
 
 
 def _forget(group: Group, member: Member) -> list[Change]:
-    """Return the tombstones that delete a member's records.
-
-    The assignment's tombstone comes first. If a crash kept only the first tombstone, the opposite order would
-    leave an assignment that belongs to no member.
-    """
+    """Return the tombstones that delete a member's records."""
+    # The assignment goes first, so that a crash in between cannot leave an assignment without a member.
     return [
         assignment_change(group.name, member.member_id, None),
         member_change(group.name, member.member_id, None),

@@ -138,7 +138,8 @@ def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: 
     for topic in partitions:
         if topic.topic_id in read:
             raise GroupSubscribedError(
-                f"group {group.name} is subscribed to {topics.name_of(topic.topic_id)}"
+                f"group {group.name} is subscribed to {topics.name_of(topic.topic_id)}; "
+                "stop its consumers before deleting its offsets"
             )
         check_stable(group.unstable, ((topic.topic_id, number) for number in topic.partitions))
         changes += [

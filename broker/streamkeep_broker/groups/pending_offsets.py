@@ -50,7 +50,9 @@ def check_request(request: StageOffsetsRequest) -> None:
     """Raise InvalidRequestError if the request is invalid or too large to store."""
     check_transactional_id(request.transactional_id)
     if len(request.incarnation_id) != ID_BYTES:
-        raise InvalidRequestError(f"an incarnation id must be {ID_BYTES} bytes")
+        raise InvalidRequestError(
+            f"an incarnation id must be {ID_BYTES} bytes; it identifies the producer instance"
+        )
     _check_size(request.ByteSize())
 
 
@@ -61,7 +63,10 @@ def stage(group: Group, request: StageOffsetsRequest, *, image: ClusterImage, no
     jobs = request.jobs if request.HasField("jobs") else None
     if has_pending(known):
         if (request.topics and request.topics != known.pending) or jobs not in (None, known.pending_jobs):
-            raise InvalidTransactionStateError(f"the transaction already has other offsets for {group.name}")
+            raise InvalidTransactionStateError(
+                f"the transaction already has other offsets for {group.name}; "
+                "send a group's offsets only once per transaction"
+            )
         return []
     member = check_committer(group, request.member_id)
     trial = commit(
@@ -173,22 +178,17 @@ def orphans(group: Group) -> dict[int, GroupProducerRecord]:
 
 
 def untie(group: Group, producer_id: int) -> Change:
-    """Return the change that makes the group forget which member's offsets this producer commits.
-
-    Removing that member then no longer aborts the producer's transaction.
-    """
+    """Return the change that unlinks a transactional producer from the member whose offsets it commits."""
+    # Removing a member aborts the transactions of the producers that are linked to it.
     record = copy(group.producers[producer_id])
     record.member_id = ""
     return producer_change(group.name, producer_id, record)
 
 
 def untie_idle(group: Group, member: Member) -> list[Change]:
-    """Return the changes that keep a member's clean exit from aborting its producers' transactions.
-
-    Removing a member normally aborts the transactions of the producers that commit its offsets, in case the
-    application has hung. After a clean exit the application may still be using those producers, so the ones
-    without pending offsets are exempted.
-    """
+    """Return the changes that unlink a leaving member from its producers that have no pending offsets."""
+    # Removing a member aborts the transactions of its linked producers, in case the application has hung.
+    # After a clean exit, the application may still be using them.
     return [
         untie(group, producer_id)
         for producer_id, record in group.producers.items()

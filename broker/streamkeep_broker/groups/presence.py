@@ -1,8 +1,10 @@
 """A member's in-memory session state: its liveness and the assignments sent to it. Pure.
 
-Times are monotonic, in seconds. When a broker takes over a group, every member gets its full session timeout
-to reconnect. It also gets extra time, for as long as the previous broker may have kept answering heartbeats.
+Times are monotonic, in seconds.
 """
+
+# After a coordinator change, every member gets a full session timeout to reconnect. The timeout is extended
+# by the time for which the old coordinator may have kept answering heartbeats.
 
 from __future__ import annotations
 
@@ -119,16 +121,16 @@ class Presence:
         return self._listed if current is self._last_sent else None
 
     def owns(self, partitions: Iterable[Partition], number: int) -> None:
-        """Record the partitions that the member says it owns, having seen the assignment message `number`."""
+        """Record the partitions that the member says it owns.
+
+        `number` identifies the last assignment that the member had received when it said so.
+        """
         self._owned, self._owned_number = frozenset(partitions), number
 
     def released(self, member: Member) -> Collection[Partition]:
-        """Return the revoked partitions that the member has confirmed it no longer owns.
-
-        The confirmation counts only if the member sent it after seeing the assignment that revoked the
-        partition. Before that, the member might still take the partition from an assignment that it has not
-        read yet.
-        """
+        """Return the revoked partitions that the member has confirmed it no longer owns."""
+        # A confirmation counts only if the member had seen the revocation. Otherwise an older assignment that
+        # is still in flight could give the partition back to it.
         if not self._omitted:  # The common case; checked for every member twice a second.
             return ()
         return [

@@ -77,10 +77,9 @@ def queue_change(group: str, definition: QueueDefinition | None) -> Change:
 
 
 def queue_slot_change(group: str, slot: int, record: QueueSlot | None) -> Change:
-    """Return the change that writes one part of a work queue's stored state, or deletes it if `record` is
-    None.
+    """Return the write to `__consumer_offsets` that stores one numbered part of a work queue's state.
 
-    The state is spread over a fixed set of keys in `__consumer_offsets`, and `slot` is the number of the key.
+    `slot` is the part's number. A `record` of None deletes the part.
     """
     value = None if record is None else GroupRecordValue(queue_slot=record)
     return GroupRecordKey(queue_slot=QueueSlotKey(group=group, slot=slot)), value

@@ -45,9 +45,11 @@ class GroupEnvironment:
     grace_ms: int
     offset_retention_ms: int
     has_lease: Callable[[], bool]
-    """Returns whether this broker may assume that it still leads its partitions without confirming it."""
+    """Returns whether this broker's lease is valid, so that no other broker can have taken over its
+    partitions.
+    """
     takeover_s: Callable[[], float]
-    """Returns how many seconds a replaced leader may have continued to act as the leader."""
+    """Returns for how many seconds after an election a partition's old leader may still act as its leader."""
     abort_transaction: AbortTransaction
     peers: Peers
     on_failure: Callable[[Exception], None]

@@ -15,7 +15,7 @@ from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
 from streamkeep_proto.v1.groups_pb2 import Subscription
 
 MAX_PATTERN_MEMORY_BYTES = 1 << 20
-"""The memory limit of one compiled pattern. RE2's matching time is linear in the length of the name."""
+"""The memory limit of one compiled topic subscription pattern."""
 
 
 class Topics:

@@ -1,9 +1,7 @@
-"""Keeps a shard for each partition of an internal topic that this broker leads, and routes requests to it.
+"""Runs a group or transaction coordinator's *shards*, and routes requests to them.
 
-    not hosted --elected--> loading --loaded--> serving --resigned--> not hosted
-
-A shard lives for one leader epoch, and can also be resigned while it is loading. It corresponds to Kafka's
-CoordinatorShard, and `Host` to its CoordinatorRuntime.
+A shard is the in-memory state of one partition of an internal topic that this broker leads. It lives for one
+leader epoch. It corresponds to Kafka's CoordinatorShard, and `Host` to CoordinatorRuntime.
 """
 
 from __future__ import annotations
@@ -129,10 +127,9 @@ class Host(ABC, Generic[S]):
             yield shard
 
     async def confirm_all(self) -> None:
-        """Confirm that this broker still leads every partition of the internal topic that it has loaded.
+        """Confirm that this broker still leads all partitions whose group or transaction state it has loaded.
 
-        Call this after reading state from those partitions, to prove that the state was not stale. Do not
-        await in between, or the set of loaded partitions could differ from the one that was read.
+        Call this right after reading that state, with no `await` in between, to prove that it was not stale.
         """
         stores = [shard.store for shard in self]
         for store in stores:
@@ -146,7 +143,7 @@ class Host(ABC, Generic[S]):
         `subject` is what the error message calls the requested group, transactional id or partition.
         """
         if partition not in self._shards:
-            raise NotLeaderError(f"this broker does not host {subject}")
+            raise NotLeaderError(f"this broker does not host {subject}; another broker may coordinate it now")
         if partition in self._unsupported:
             raise self._unsupported[partition]
         if partition in self._loading:
@@ -198,10 +195,8 @@ class Host(ABC, Generic[S]):
                 self._refuse(partition, error)
 
     async def restore(self, partition: int) -> None:
-        """Build the state that can be derived only after all of the partition's records have been replayed.
-
-        Other tasks run between the steps, because a broker that misses its heartbeats is fenced.
-        """
+        """Build the state that can be derived only after all of the partition's records are replayed."""
+        # Yield after each step, because a broker that misses its heartbeats is fenced.
         if partition not in self._unsupported:
             try:
                 for _ in self._restore_steps(self._shards[partition]):

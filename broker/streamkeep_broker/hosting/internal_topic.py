@@ -33,7 +33,7 @@ from streamkeep_proto.v1.records_pb2 import LogSegment
 REPLAYED_AT_ONCE_BYTES = 256 << 10
 """The number of bytes replayed before yielding to the event loop."""
 RETRY_S = 0.5
-"""The delay before retrying a failed read. If the replica is damaged, leadership will have moved by then."""
+"""The delay before retrying a failed read of an internal topic."""
 
 NO_PRODUCER = 0
 """The producer id of the broker's own writes. They are never retried, so they need no duplicate check."""
@@ -42,12 +42,12 @@ NO_PRODUCER = 0
 class InternalTopic:
     """Tells `host` when this broker starts or stops leading a partition of an internal topic.
 
-    `host` is the group or transaction coordinator, which stores its state in that topic.
-
-    Before it answers a read, `host` checks that the followers still accept this broker as leader. Followers
-    of an older version can show that only by acknowledging a record, so a tombstone is written for them. Its
-    key is `barrier_key`, which `host` must not use for anything else.
+    `host` is the group or transaction coordinator that stores its state in the topic. It must not use the
+    record key `barrier_key`, which is reserved for leadership checks.
     """
+
+    # Followers of an older version can confirm this broker's leadership only by acknowledging a record. The
+    # check then appends a tombstone with the key `barrier_key`.
 
     def __init__(
         self,
@@ -80,9 +80,7 @@ class InternalTopic:
                 self._leadership_changed(partition)
 
     async def stop(self) -> None:
-        """Stop telling the group or transaction coordinator about leadership changes, and reject its
-        appends.
-        """
+        """Disconnect the group or transaction coordinator from this topic. Later appends are rejected."""
         if self._is_started:
             self._partitions.on_leadership.remove(self._leadership_changed)
         for log in self._logs.values():
@@ -112,11 +110,10 @@ class InternalTopic:
 
 
 class _LeaderLog:
-    """Reads and appends to an internal topic's partition that this broker leads; see `ShardLog`.
+    """Reads and appends to one partition of an internal topic while this broker leads it."""
 
-    Loading the existing records has to wait until they are replicated. This object therefore registers with
-    the partition as a reader meanwhile, so that it is told when the high watermark moves.
-    """
+    # Only replicated records may be loaded. While loading, this object registers as a reader of the
+    # partition, to be told when the high watermark moves.
 
     def __init__(
         self,
@@ -137,8 +134,9 @@ class _LeaderLog:
         partition.add_reader(self)
 
     async def replay(self, apply: Callable[[Iterable[Record]], None]) -> None:
-        """Call `apply` with each batch from earlier leader epochs, as soon as the high watermark has passed
-        it.
+        """Pass the records from before this leader epoch to `apply`, one batch at a time.
+
+        Waits for each batch to be replicated first.
         """
         log = self.partition.log
         offset, cursor = log.log_start_offset, ReadCursor(verifies_all=True)

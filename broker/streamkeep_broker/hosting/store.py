@@ -76,7 +76,7 @@ class Store:
 
     @property
     def in_doubt(self) -> bool:
-        """Whether the latest append or leadership confirmation is not yet known to have succeeded."""
+        """Whether the latest append, or check that this broker is still leader, has yet to succeed."""
         return self._last_succeeded < self._last_started
 
     # --- operations ---
@@ -124,13 +124,14 @@ class Store:
     def when_stored(
         self, on_stored: Callable[[], None], on_error: Callable[[StreamkeepError], None] | None = None
     ) -> None:
-        """Call `on_stored` once all appends so far are replicated, and pending leadership checks have passed.
+        """Call `on_stored` once all appends so far are replicated and any pending leadership checks have
+        passed.
 
-        A leadership check confirms that this broker still leads the partition. Callbacks run in the order in
-        which they were registered, and immediately if nothing is pending. If the latest append or check
-        fails, `on_error` is called instead. Without `on_error`, `on_stored` waits for a later append or check
-        to succeed.
+        On failure, `on_error` is called instead, if given. Callbacks run in registration order, and
+        immediately if nothing is pending.
         """
+        # Without `on_error`, a waiter outlasts a failure, and is called when a later append or check
+        # succeeds.
         if self._closed_with is not None:
             if on_error is not None:
                 on_error(self._closed_with)
@@ -140,8 +141,7 @@ class Store:
             on_stored()
 
     async def wait_until_stored(self) -> None:
-        """Wait until all appends so far are replicated, and all pending checks that this broker leads have
-        passed.
+        """Wait until all appends so far are replicated and any pending leadership checks have passed.
 
         Raises StreamkeepError on failure or timeout.
         """

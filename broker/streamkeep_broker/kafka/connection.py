@@ -48,11 +48,9 @@ limit.
 """
 ABANDONED_S: Final = 5.0
 """How long the requests that a client sent before it disconnected may still run."""
+# Polling is needed because freeing memory may wake only a connection that has nothing to read.
 BUDGET_POLL_S: Final = 1.0
-"""How often a connection that is waiting for the broker's memory limit checks it again.
-
-The wake-up for freed memory is not enough, because it may go to an idle connection instead.
-"""
+"""How often a connection that is paused by the broker's memory limit checks whether it can continue."""
 
 _logger = logging.getLogger(__name__)
 
@@ -66,7 +64,10 @@ class Shared:
     rpcs: Mapping[UnaryMethod[Any, Any], UnaryHandler]
     metrics: KafkaMetrics
     fetch_budget: Budget
-    """Counts unsent Fetch responses apart from requests, so that stalled consumers cannot block producers."""
+    """The memory limit for unsent Fetch responses.
+
+    Requests have a separate limit, so that stalled consumers cannot block producers.
+    """
 
 
 class Connection:

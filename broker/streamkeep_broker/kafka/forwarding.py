@@ -73,7 +73,7 @@ class Forwarder:
     ) -> R:
         """Make a call, retrying until the timeout while no coordinator is active.
 
-        Raises StreamkeepError if the call fails as a whole, which includes the response's `error` field.
+        Raises StreamkeepError if the call fails or the response has a top-level error.
         """
         broker = self._broker
         forwarded = replace(method, headers=forwarding_headers(client))

@@ -91,7 +91,7 @@ class ListenerSecurity:
         return Login(self, stream)
 
     def refuse(self, info: CallInfo, mechanism: str, reason: str, user: str = "") -> None:
-        """Write a rejected authentication to the audit log, and count it if `mechanism` is set."""
+        """Record a failed authentication in the audit log and, if `mechanism` is known, in the metrics."""
         if mechanism:
             self._on_failure(mechanism)
         self._accounts.refused(info, "" if mechanism == "tls" else "/kafka/SaslAuthenticate", user, reason)

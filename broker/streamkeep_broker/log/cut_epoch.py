@@ -1,12 +1,10 @@
-"""The file in which a mirrored partition's log records its latest *cut*. Blocking.
+"""The file that records the last failover-related truncation of a mirror topic's log. Blocking.
 
-A cut is a truncation that the cluster metadata requires of a mirror topic's replicas, for example at a
-failover. It is identified by a leader epoch.
-
-The file also marks the log as a mirror, so every log that has ever been one has it, even without a cut.
-Recovery needs that mark before the cluster's metadata arrives. Unlike other logs, a mirror may hold compacted
-batches above its high watermark, because it copies them from its source cluster.
+Such a truncation, called a *cut*, is ordered by the cluster metadata and identified by a leader epoch.
 """
+
+# A mirror's log has this file even without a cut, and keeps it for good. The file tells recovery, before any
+# metadata arrives, that the log may hold compacted batches above its high watermark.
 
 from __future__ import annotations
 

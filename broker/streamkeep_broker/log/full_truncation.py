@@ -1,9 +1,10 @@
 """Crash-safe full truncation: discards a whole log and restarts it, empty, at another offset. Blocking.
 
-The new start offset is first written atomically to an intent file (the "order") in the log's directory. Log
-recovery then finds that file and deletes the segments. A crash therefore leaves the log either intact or
-empty. The caller must first lower the log's checkpointed offsets, because recovery relies on them again once
-the intent file has been removed.
+The new start offset is first written to an intent file, and log recovery then deletes the segments. A crash
+therefore leaves the log either intact or empty.
+
+The caller must first lower the log's checkpointed offsets, or a later recovery would expect the deleted
+records.
 """
 
 from __future__ import annotations
@@ -58,11 +59,8 @@ def finish_full_truncation(disk: Disk, directory: Path) -> None:
 
 
 def _ordered_offset(disk: Disk, order: Path) -> int:
-    """Return the offset at which a log is to restart after being emptied, or 0 if the file `order` is
-    corrupt.
-
-    That file is written before the log is emptied, so that recovery can finish the job after a crash.
-    """
+    """Read a log's new start offset from the file `order`, or return 0 if the file is corrupt."""
+    # The file is written before the log is emptied, so that recovery can finish the job after a crash.
     try:
         (text,) = unseal(read_beside(disk, order))
     except (BrokenSealError, UnreadableFileError, ValueError):

@@ -75,9 +75,7 @@ class LogRebuilder:
         await self._carry_out(log_dir, log, partial(self._truncate_fully, log_dir, log, offset))
 
     async def record_cut(self, log_dir: OpenDirectory, log: PartitionLog, leader_epoch: int) -> None:
-        """Durably record the latest truncation (cut) that a mirror's log has applied. See
-        `LogManager.record_cut`.
-        """
+        """Durably record that a mirror topic's log has done the truncation required in `leader_epoch`."""
         await self._carry_out(log_dir, log, partial(self._record_cut, log_dir, log, leader_epoch))
 
     async def quarantine(self, log_dir: OpenDirectory, log: PartitionLog) -> None:
@@ -138,7 +136,7 @@ class LogRebuilder:
         while (before := self._running.get(log)) is not None:
             await asyncio.wait([before])
         if log_dir.logs.get(log.path.name) is not log:
-            raise StorageFailedError(f"{log!r} was removed")
+            raise StorageFailedError(f"{log!r} was removed from this broker, so it can no longer be changed")
         task = self._running[log] = asyncio.ensure_future(change())
         task.add_done_callback(partial(self._ended, log))
         await asyncio.shield(task)

@@ -245,7 +245,7 @@ class LogManager:
         return log
 
     def is_still_lost(self, log: PartitionLog) -> bool:
-        """Return whether the log was created to replace lost files and is still empty.
+        """Return whether the log's files were lost and no records have been copied back yet.
 
         The loss is recorded in a marker file, so the answer is the same after a restart.
         """
@@ -253,9 +253,9 @@ class LogManager:
         return is_empty and self._disk.exists(log.path / LOST_NAME)
 
     def forget_loss(self, log: PartitionLog) -> None:
-        """Remove the marker file which says that this empty log replaces lost files.
+        """Stop treating this empty log as one whose files were lost.
 
-        The broker calls this when the replica becomes leader, because its log then defines the partition.
+        The broker calls this when the replica becomes leader, because there is then nothing to copy back.
         """
         if self.is_still_lost(log):
             log_dir = self._logs.open_directory_of(log)
@@ -315,17 +315,16 @@ class LogManager:
     async def truncate(self, log: PartitionLog, offset: int, *, keeps_copied: bool = False) -> None:
         """Truncate the log so that no batch extends past `offset`.
 
-        Truncating below the high watermark lowers it and is logged as data loss. After a power failure the
-        log is unchanged, truncated or partly truncated. Appends are rejected while the truncation runs, and
-        it continues even if the caller is cancelled.
+        If the log has been compacted beyond `offset`, it is emptied instead. With `keeps_copied`, batches
+        that arrived already compacted do not cause that.
 
-        If the log has been compacted beyond `offset`, it is emptied instead, because the removed records may
-        have superseded older ones. With `keeps_copied`, only compaction by this replica counts for that rule,
-        and batches that arrived already compacted do not. Mirror topics use this option.
-
-        Raises StorageFailedError, DiskFullError, CorruptLogError (also if the log has defects), or
-        OffsetOutOfRangeError if `offset` is below the log start offset.
+        Appends are rejected meanwhile, and cancelling the caller does not stop the truncation. Raises
+        StorageFailedError, DiskFullError, CorruptLogError, or OffsetOutOfRangeError if `offset` is below the
+        log start offset.
         """
+        # A compacted log is emptied because the truncated records may have superseded older ones. Truncating
+        # below the high watermark lowers it and is logged as data loss. A power failure may leave the log
+        # partly truncated.
         await self._rebuilder.truncate(
             self._logs.open_directory_of(log), log, offset, keeps_copied=keeps_copied
         )

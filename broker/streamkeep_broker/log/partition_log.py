@@ -212,8 +212,9 @@ class PartitionLog:
     log_end_offset: int
     compacted: Extent
     cut_epoch: int | None
-    """The leader epoch of the latest truncation (cut) that this log has applied as a mirror. It is 0 if there
-    has been none, and None if the log was never a mirror.
+    """For a mirror topic, the leader epoch of the last truncation that the cluster metadata required.
+
+    It is 0 if there has been none, and None if the topic was never a mirror.
     """
     is_mirror: bool
     """Whether the log is a copy from another cluster. Retention limits do not apply to such a log."""
@@ -221,10 +222,9 @@ class PartitionLog:
     """The offset below which a mirror may be compacted. A failover may still truncate the records above
     it.
     """
+    # Empty batches fill them.
     skipped_offsets: range
-    """The offsets that the latest failover from another cluster skipped, by filling them with empty
-    batches.
-    """
+    """The offsets that were left unused at the latest failover from another cluster."""
     leader_epochs: LeaderEpochs
     producers: ProducerStates
     is_disk_behind: Callable[[], bool]
@@ -240,7 +240,7 @@ class PartitionLog:
     """
     _recent: RecentFrames
     _is_extent_unsaved: bool
-    """Whether the log's compaction offsets (`compacted`) have changed since they were last saved."""
+    """Whether the record of how far the log is compacted has changed since it was last saved."""
 
     def __init__(
         self,
@@ -280,12 +280,9 @@ class PartitionLog:
         self.high_watermark = recovered.high_watermark
         self.flushed_end_offset = recovered.flushed_end_offset
         self.log_end_offset = recovered.segments[-1].next_offset
+        # Its offsets are low enough that recovery after a crash does not expect the removed records.
         self.lowered: Checkpoint | None = None
-        """The offsets to checkpoint in place of the log's own while its files are being truncated or
-        replaced.
-
-        They are low enough that recovery after a crash does not expect removed records. None at other times.
-        """
+        """A temporary checkpoint that is used only while the log's files are being truncated or replaced."""
         self._segments = Segments(
             self.path,
             recovered.segments,
@@ -645,8 +642,7 @@ class PartitionLog:
     def advance_high_watermark(self, offset: int) -> bool:
         """Advance the high watermark to `offset`, and return whether it moved.
 
-        The high watermark never passes `acknowledged_end`, the offset up to which this replica may
-        acknowledge records.
+        It stops at the end of the log, or at the end of the flushed data while writes must wait for flushes.
         """
         offset = min(offset, self.acknowledged_end)
         if offset <= self.high_watermark:
@@ -764,7 +760,7 @@ class PartitionLog:
         return True
 
     def sealed_segments(self) -> list[Segment]:
-        """Return the inactive segments, oldest first, up to the first that is not completely flushed."""
+        """Return the inactive segments, oldest first, stopping before any that is not completely flushed."""
         return list(takewhile(lambda each: not self._segments.is_unsealed(each), self._segments.all))
 
     def still_has(self, segments: Iterable[Segment]) -> bool:

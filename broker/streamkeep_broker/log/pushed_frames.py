@@ -58,7 +58,7 @@ def check_pushed_frames(
         largest_timestamp_ms = max(largest_timestamp_ms, header.largest_timestamp_ms)
         headers.append(header)
     if not headers:
-        raise CorruptBatchError("the leader's push contains no frames")
+        raise CorruptBatchError("the leader's replication message contains no batches")
     return PushedFrames(headers, largest_timestamp_ms)
 
 

@@ -1,13 +1,12 @@
-"""Reads ranges (slices) of whole stored batches (frames) from a log's segments.
+"""Reads whole batches from a log's segments.
 
-Data in the page cache is read on the event loop, and other data on a worker thread. The offset index gives an
-approximate position, and walking the frame headers finds the exact one.
-
-The checksums of the records are normally left to the client to verify. A client that finds corrupt records
-starts a new fetch at that offset. The broker therefore verifies the first read of each fetch itself, which
-shows whether the damage is on this disk. After its first read, a reader at the end of the log is served from
-memory (`RecentFrames`).
+Data in the page cache is read on the event loop, and other data on a worker thread.
 """
+
+# The offset index gives an approximate position, and walking the batch headers finds the exact one. Clients
+# verify the checksums of records, and start a new fetch if one is wrong. The broker verifies only the first
+# read of each fetch, to learn whether the damage is on this disk. Later reads at the end of the log are
+# served from `RecentFrames` in memory.
 
 from __future__ import annotations
 
@@ -84,9 +83,7 @@ class _Bound(NamedTuple):
     position: int
     end_offset: int
     next_offset: int | None
-    """The offset of the next record to be appended if this bound is at the end of the segment, or else
-    None.
-    """
+    """The offset of the next record to be appended, or None if the read stops before the segment's end."""
 
 
 class LogReader:

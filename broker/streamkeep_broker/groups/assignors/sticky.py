@@ -37,11 +37,9 @@ class _Counted:
         self._work = work
         self._order = {member: number for number, member in enumerate(work.members)}
         self._loads = dict.fromkeys(work.members, 0)
+        # The index is a position in `Work.kinds`. Co-partitioned topics count as one.
         self._units: dict[str, dict[int, list[Unit]]] = {member: {} for member in work.members}
-        """The partitions assigned to each member, by member id and then by topic number.
-
-        Topics are numbered by their position in `Work.kinds`. Co-partitioned topics count as one.
-        """
+        """The partitions assigned to each member, by member id and then by topic index."""
 
     def units(self) -> Shares:
         return {
@@ -50,11 +48,10 @@ class _Counted:
         }
 
     def keep(self, number: int, kind: UnitKind, owners: Mapping[tuple[bytes, int], str]) -> list[Unit]:
-        """Leave a topic's partitions with their previous `owners`, if those still subscribe to the topic.
-
-        `kind` lists the topic's partitions and subscribers, and `number` identifies the topic. Returns the
-        remaining partitions, which need a new owner.
+        """Give one topic's partitions back to their previous `owners`, and return those that need a new
+        owner.
         """
+        # `number` is the index of `kind` in `Work.kinds`. An owner must still subscribe to the topic.
         readers, free = frozenset(kind.readers), []
         for unit in kind.units:
             owner = next((owners[each] for each in unit if owners.get(each) in readers), None)
@@ -118,12 +115,12 @@ class _Counted:
             stuck.clear()
 
     def _moves_from(self, giver: str) -> Iterator[tuple[int, int, int, int]]:
-        """Yield the moves of one partition from the member `giver` that would improve the balance.
+        """Yield the ways to improve the balance by moving a partition from `giver` to another member.
 
-        Each move is a tuple: the two members' difference in total load, their difference within the topic,
-        the negated topic index, and the negated index of the receiving member. The greatest tuple is the best
-        move.
+        The tuples compare so that the greatest is the best move.
         """
+        # A tuple has the difference between the two members' partition counts, overall and then for the
+        # topic. The negated indexes of the topic and of the receiving member follow.
         lightest: dict[tuple[str, ...], str] = {}
         for number in self._units[giver]:
             readers = self._work.kinds[number].readers

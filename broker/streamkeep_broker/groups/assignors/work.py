@@ -11,9 +11,9 @@ Unit = tuple[tuple[bytes, int], ...]
 
 
 class UnitKind(NamedTuple):
-    """One topic's partitions to assign (`units`), and the members that may be given them (`readers`).
+    """A topic as an assignor sees it: its partitions, in order, and its subscribers.
 
-    A set of co-partitioned topics counts as one topic. The partitions are in order.
+    Co-partitioned topics count as one topic.
     """
 
     units: tuple[Unit, ...]

@@ -83,11 +83,9 @@ class ClassicGroups:
         return await self._ask(lambda reply: self._machine(name).sync(request, reply, self._now()))
 
     async def heartbeat(self, name: str, sender: Identity) -> None:
-        """Renew the member's session.
-
-        A successful heartbeat lets the member consume for another session timeout. If this broker has lost
-        contact with the cluster's coordinators, it therefore first confirms that it still hosts the group.
-        """
+        """Renew the member's session."""
+        # Success lets the member keep consuming, so a broker that may have been replaced as the group
+        # coordinator must first confirm its leadership.
         try:
             self._machine(name).heartbeat(sender, self._now())
         except StreamkeepError:
@@ -133,9 +131,7 @@ class ClassicGroups:
         return result
 
     async def _confirm(self) -> None:
-        """Wait until all writes so far are replicated and this broker has confirmed that it still hosts the
-        groups.
-        """
+        """Wait until all writes are replicated and the followers confirm that this broker is still leader."""
         self._store.confirm_leadership()
         await self._store.wait_until_stored()
 

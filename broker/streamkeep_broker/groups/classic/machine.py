@@ -73,7 +73,7 @@ _DEPARTURES = {
 
 
 class Now(NamedTuple):
-    """The monotonic time for deadlines, and the wall-clock time for records."""
+    """The current time on two clocks: monotonic in seconds, and wall-clock in milliseconds."""
 
     s: float
     ms: int
@@ -124,7 +124,7 @@ class ClassicGroup:
 
     @property
     def is_idle(self) -> bool:
-        """Whether all of the group's state is in its stored records, so that this object can be dropped."""
+        """Whether the group has no members and expects none to join, so it can be dropped from memory."""
         return not (self._members or self._offered_ids)
 
     @property

@@ -1,4 +1,4 @@
-"""Turns ConsumerGroupHeartbeat requests into joins, subscription changes, releases and leaves."""
+"""Handles ConsumerGroupHeartbeat requests, with which members join, follow assignments and leave."""
 
 from __future__ import annotations
 
@@ -40,11 +40,9 @@ STATIC_LEAVE_EPOCH = -2
 """The epoch with which a static member leaves temporarily and keeps its partitions."""
 
 INTERVAL_MS = 2_000
+# librdkafka times out a heartbeat after this interval, and a response may have to wait for replication.
 RECONCILING_INTERVAL_MS = 500
-"""The heartbeat interval of a member that does not own its target assignment yet.
-
-librdkafka also uses the interval as its request timeout, so it must leave time for a replicated write.
-"""
+"""The heartbeat interval of a member that does not own its target assignment yet."""
 
 _logger = logging.getLogger(__name__)
 
@@ -226,16 +224,14 @@ class HeartbeatMembers:
         )
 
     def _awaited_topics(self, member: Member) -> Container[bytes]:
-        """Return the ids of the topics whose partitions the client must report before its next assignment.
-
-        These are its subscribed topics, or all topics if unconfirmed partitions cannot be stored yet.
-        """
+        """Return the ids of the topics in which the client must acknowledge its assigned partitions."""
+        # Below this feature level, unacknowledged partitions cannot be stored, so no topic may be skipped.
         if self._topics.image.feature_level < KAFKA_TRANSACTIONS_FEATURE_LEVEL:
             return self._topics.image.topics
         return {topic.topic_id for topic in self._topics.subscribed(member.about).values()}
 
     def _store_unconfirmed(self, group: Group, member: Member, state: Reconciliation) -> None:
-        """Store the partitions that the client may still be taking, so that a new host does not free them."""
+        """Store the member's assigned but unacknowledged partitions, so that they survive a failover."""
         if state.unconfirmed != stored_unconfirmed(member):
             about = copy(member.about)
             about.ClearField("unconfirmed")
@@ -246,10 +242,9 @@ class HeartbeatMembers:
     def _check_progress(
         self, group: Group, member: Member, state: Reconciliation, request: Heartbeat
     ) -> None:
-        """Remove the member and raise if it has not released revoked partitions within its rebalance timeout.
+        """Remove the member and raise if it has kept revoked partitions beyond its rebalance timeout.
 
-        Also raise if the broker needs the client's list of owned partitions and this heartbeat omits it.
-        Clients send all fields again after an error.
+        Also raises to make the client resend its list of owned partitions, when the broker needs that list.
         """
         if state.is_overdue(member, self._now_s()):
             self._consumers.remove(group, member, MISSED_REBALANCE)
@@ -295,9 +290,9 @@ def check_sender(group: Group, sender: Identity) -> Member:
 
 
 def _find(group: Group, member_id: str, instance_id: str) -> Member:
-    """Return the member with this id. `instance_id` is empty if the request does not have one.
+    """Return the member with this id, or raise UnknownMemberError if there is none.
 
-    Raises FencedInstanceError if another member has the instance id, or UnknownMemberError.
+    Raises FencedInstanceError if another member has `instance_id`, which is empty for a dynamic member.
     """
     if group.instances.get(instance_id, member_id) != member_id:
         raise FencedInstanceError(f"another process has joined {group.name} as {instance_id}")

@@ -23,12 +23,11 @@ The client may never acknowledge them, so after this time it is sent its next as
 
 
 class _Unconfirmed(NamedTuple):
-    """Partitions that were assigned to a client, but that its heartbeats have not listed as owned.
+    """Partitions that were assigned to a client, but that its heartbeats have not listed as owned."""
 
-    The client has either ignored them or is still applying the assignment. `report` has the partitions that
-    its heartbeats did list, which stay the same until it finishes applying an assignment. After the group's
-    coordinator changes, `report` is None until a heartbeat lists them again.
-    """
+    # The client has ignored them or is still applying the assignment. `report` is what its heartbeats did
+    # list, and changes only once it has applied an assignment. After a coordinator change, `report` is None
+    # until a heartbeat lists the owned partitions.
 
     partitions: frozenset[Partition]
     report: frozenset[Partition] | None
@@ -63,15 +62,15 @@ class Reconciliation:
 
     @property
     def unconfirmed(self) -> frozenset[Partition]:
-        """The partitions of earlier assignments that the client never reported, but may still be taking."""
+        """The partitions that the client was assigned earlier but has never acknowledged."""
         return self._unconfirmed.partitions if self._unconfirmed else frozenset()
 
     def resume(self, member: Member, epoch: int, now_s: float) -> None:
-        """Initialize the state for a client whose last assignment came from the group's previous coordinator.
+        """Rebuild the state of a client that got its last assignment from the previous group coordinator.
 
-        `epoch` is the member epoch of that assignment. The assignment itself was not stored, so to be safe,
-        the client is assumed to have been sent every partition that was the member's at that epoch.
+        `epoch` is the member epoch of that assignment.
         """
+        # The assignment was not stored, so assume that it had every partition that the member held by then.
         if epoch == member.epoch:
             self.partitions = frozenset(member.readable)
         else:
@@ -111,12 +110,13 @@ class Reconciliation:
     def check_acknowledged(
         self, subscribed: Container[bytes], existing: Container[bytes], now_s: float
     ) -> None:
-        """Mark the latest assignment as applied if the client last reported owning exactly its partitions.
+        """Mark the latest assignment as acknowledged if it matches the partitions that the client says it
+        owns.
 
-        `subscribed` and `existing` contain topic ids. A client cannot accept partitions whose topic name it
-        cannot look up. Partitions of deleted topics are therefore ignored. Those of a topic that the client
-        has unsubscribed from are ignored after `UNSUBSCRIBED_WAIT_S`.
+        `subscribed` and `existing` contain topic ids.
         """
+        # A client cannot accept a partition without looking up its topic's name. Deleted topics are therefore
+        # ignored, and so are unsubscribed topics after `UNSUBSCRIBED_WAIT_S`.
         if self._reported is None:
             return
         since_s = self._blocking_since_s
@@ -135,10 +135,10 @@ class Reconciliation:
     def released(self, member: Member, now_s: float) -> list[Partition]:
         """Return the revoked partitions that the client has given up, so that other members may have them.
 
-        The list is empty until the client has acknowledged its latest assignment. A partition that the client
-        was sent but never acknowledged may still come into use. It is left out until the client's heartbeats
-        list different partitions, or its rebalance timeout passes.
+        The list is empty until the client has acknowledged its latest assignment.
         """
+        # The client may yet start to consume a partition that it was sent but never acknowledged. Such a
+        # partition is withheld until the client reports a change, or its rebalance timeout passes.
         if not self._is_acknowledged:
             return []
         kept, unconfirmed = self.partitions, self._unconfirmed
@@ -177,6 +177,6 @@ class Reconciliation:
 
 
 def stored_unconfirmed(member: Member) -> frozenset[Partition]:
-    """Return the partitions that, according to the member's record, its client may still be taking."""
+    """Return the assigned but unacknowledged partitions that are saved in the member's stored record."""
     topics = member.about.unconfirmed
     return frozenset((topic.topic_id, number) for topic in topics for number in topic.partitions)

@@ -1,14 +1,12 @@
 """Decides which member of a queue gets which record, and applies the outcomes. Pure.
 
-In a queue ordered by key, a record is *blocked* until all earlier records with its key are finished. The
-queue's stored state has only each key's oldest unfinished record (its *head*), and the list of blocked
-records is kept in memory.
-
-A broker that takes over the queue *rebuilds* that list by rereading each partition from its oldest head to
-the queue's read position (the *cursor*). No new records are read from the partition meanwhile. A head that
-finishes during the rebuild, before the next record with its key has been found, is *parked*: it stays in the
-stored state, so that its key stays blocked.
+In a queue ordered by key, a record is *blocked* until all earlier records with its key are finished.
 """
+
+# Only each key's oldest unfinished record, its *head*, is stored. The blocked records are listed in memory. A
+# broker that takes over the queue *rebuilds* the list by rereading each partition from its oldest head to the
+# read position, the *cursor*, and reads no new records meanwhile. If a head finishes before the rebuild has
+# found its successor, it is *parked*: it stays stored, so that later records cannot overtake the successor.
 
 from __future__ import annotations
 
@@ -148,10 +146,9 @@ class Dispatcher:
         self._orders_by_key = definition.orders_by_key
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
+        # The key is the partition, and whether workers have repeatedly died while processing the records.
         self._due: dict[tuple[int, bool], list[int]] = {}
-        """The start offsets of the ranges of records that are ready for delivery, as heaps. The key is the
-        partition, and whether the records are suspected of crashing workers.
-        """
+        """Heaps of the start offsets of the record ranges that are ready for delivery."""
         self._rebuilding: dict[int, int] = {}
         """The next offset to read in each partition that is being reread after this broker took over the
         queue.
@@ -254,12 +251,12 @@ class Dispatcher:
         self.state.put(each._replace(state=WAITING, time_ms=due_ms))
 
     def _runs_in_state(self, state: int, partition: int, start: int, end: int) -> list[list[Range]]:
-        """Return the ranges of unfinished records in `state` between two offsets, as lists of neighbours.
+        """Return the offset ranges in `state` between two offsets, in lists of successive ranges.
 
-        The lists come highest offsets first, and the caller must remove them from the queue in that order.
-        Removing a record makes the next one with its key deliverable. In ascending order, that next record
-        could land inside a list that is yet to be removed, and would be removed with it.
+        The list with the highest offsets comes first. Remove the lists from the queue in that order.
         """
+        # Removing a record unblocks the next one with its key. In ascending order, that record could land
+        # inside a list that is yet to be removed, and would be removed with it.
         return [run for run in reversed(self.state.runs(partition, start, end)) if run[0].state == state]
 
     def _finish(self, run: Sequence[Range], outcome: str) -> None:
@@ -267,9 +264,9 @@ class Dispatcher:
         self._pass_keys_on(run)
 
     def _pass_keys_on(self, run: Sequence[Range]) -> None:
-        """Finish the records in `run`, and let the next record with each of their keys be delivered.
+        """Mark records as done, and unblock the next record with the same key as each of them.
 
-        `run` has successive offset ranges of one partition. Keys matter only in a queue ordered by key.
+        `run` has successive offset ranges of one partition.
         """
         partition = run[0].partition
         self.state.remove(run)
@@ -397,7 +394,7 @@ class Dispatcher:
             self._due[partition, is_suspect] = starts  # It goes last in the next turn.
 
     def _lease_again(self, turn: Turn, frame: Frame, each: Range) -> bool:
-        """Lease the first records of `each`, a range of records that is waiting for delivery.
+        """Lease postponed or returned records to a member, starting at the beginning of the range `each`.
 
         Returns False if no member may take them.
         """
@@ -435,10 +432,10 @@ class Dispatcher:
             turn.records_left -= 1
 
     def _admit(self, turn: Turn, partition: int, frame: Frame, index: int, stop: int) -> int:
-        """Lease a batch's records from position `index` up to `stop` to members, or make them wait.
+        """Lease the batch's records from `index` up to `stop` to members, or postpone those not yet
+        deliverable.
 
-        A record waits for its delivery time, or for an earlier one with its key. Returns the position of the
-        first record that was not handled, which is before `stop` if a limit was reached.
+        Returns the index of the first record that was not handled.
         """
         if index == stop:
             return index
@@ -519,7 +516,7 @@ class Dispatcher:
         self.blocked_count += 1
 
     def _unblock(self, partition: int, key: int, count: int) -> None:
-        """Remove the first `count` records from those that wait for an earlier record with this key."""
+        """Remove the oldest `count` records from the waiting list of one record key, given by its hash."""
         behind = self.blocked[partition, key]
         del behind[: 2 * count]
         self.blocked_count -= count
@@ -532,10 +529,8 @@ class Dispatcher:
             self._rebuilding[partition] = first.end
 
     def _rebuild(self, turn: Turn, records: Records, partition: int) -> None:
-        """Reread a partition to find the records that wait for an earlier record with the same key.
-
-        That list is kept only in memory, so a broker that takes over the queue must rebuild it. If a record
-        was finished during the rebuild, the next one with its key becomes deliverable when the rebuild ends.
+        """Reread a partition after a failover, to find the records that are blocked by an earlier one with
+        the same key.
         """
         cursor, heads = self.state.cursors[partition].offset, self.state.heads
         while (start := max(self._rebuilding[partition], self._log_starts.get(partition, 0))) < cursor:

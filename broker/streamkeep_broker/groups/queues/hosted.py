@@ -71,11 +71,10 @@ class Membership(Protocol):
 
 
 class Link:
-    """A queue member's current connection, and the requests on it that have not been applied yet.
+    """A queue member's current connection, and the requests on it that have not been applied yet."""
 
-    `held` lists the records that the member said it held when it connected. It becomes None once the broker
-    has released the member's other leases.
-    """
+    # `held` lists the records that the member claimed when it connected. The broker takes back any other
+    # records that were leased to the member, and then sets `held` to None.
 
     def __init__(self, stream: MemberStream, quota: Quota, held: list[OffsetRange]) -> None:
         self.stream = stream
@@ -206,9 +205,8 @@ class HostedQueue:
             await self._woken.wait(wait_s)
 
     async def _store_change(self) -> None:
-        """Append the queue's unsaved state changes and wait until they are replicated, or this broker stops
-        hosting it.
-        """
+        """Append the queue's unsaved state changes, and wait until they are replicated."""
+        # The wait also ends if this broker stops coordinating the queue.
         while self.state.has_change:
             try:
                 self._journal.write(self._append)
@@ -220,9 +218,9 @@ class HostedQueue:
         await stored.wait()
 
     def _turn(self) -> tuple[list[tuple[MemberStream, MemberResponse]], float | None]:
-        """Apply the members' outcomes and lease records.
+        """Process the members' acknowledgements, and then hand out more records.
 
-        Return the responses, and how long the queue may then sleep.
+        Returns the responses to send, and the seconds until the next call is due, if any.
         """
         now_ms = self._environment.clock.now_ms()
         answers = {
@@ -378,11 +376,9 @@ class HostedQueue:
             _logger.warning(message, self.group.name, count, self.name_of(partition))
 
     def truncated(self, partition: int, end: Cursor) -> None:
-        """Move the queue's read position back after a partition's log was truncated.
-
-        Members that hold lost records are removed, because they could otherwise acknowledge the new records
-        at those offsets.
-        """
+        """Move the queue's read position back after a partition's log was truncated."""
+        # Members that hold truncated records are removed from the group. They could otherwise acknowledge the
+        # new records at those offsets.
         message = "%s was truncated, so queue %s continues at offset %d"
         _logger.warning(message, self.name_of(partition), self.group.name, end.offset)
         if partition == DEAD_LETTERS:

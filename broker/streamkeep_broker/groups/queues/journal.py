@@ -1,11 +1,10 @@
-"""Stores the state of a queue under a fixed set of keys (*slots*) of `__consumer_offsets`. Pure.
+"""Stores a work queue's state in `__consumer_offsets`, under a fixed set of numbered keys called slots. Pure.
 
-Slot 0 holds a snapshot, and the following slots hold the later changes, in order. A new snapshot starts a new
-generation, which makes the other slots obsolete without deleting them.
-
-Reusing a few keys keeps the compacted topic small. If every range of queued records had its own key, each
-would leave a tombstone for a day, and a broker that takes over the queue would have to replay millions.
+Slot 0 holds a snapshot, and the following slots hold the later changes, in order.
 """
+
+# Each snapshot has a new generation number, and slots with an older number are ignored. Reusing a few keys
+# keeps the compacted topic small. A key per offset range would leave millions of tombstones to replay.
 
 from __future__ import annotations
 
@@ -19,12 +18,9 @@ from streamkeep_proto.v1.group_records_pb2 import QueueSlot
 from streamkeep_proto.v1.queues_pb2 import QueueChange
 
 SLOTS = 1_024
+# The changes must also be larger than the snapshot would be. This bounds the replay after a failover.
 MIN_ROWS_PER_GENERATION = 10_000
-"""The fewest offset ranges in a queue's logged changes that trigger a new snapshot.
-
-The changes must also be larger than the snapshot would be. That bounds what a broker replays when it takes
-the queue over.
-"""
+"""A queue writes a new snapshot only after logging changes to at least this many offset ranges."""
 
 
 class Journal:
@@ -37,7 +33,8 @@ class Journal:
         self._generation = self._next_slot = self._rows = 0
 
     def replay(self, slots: Mapping[int, QueueSlot]) -> Iterator[None]:
-        """Rebuild the queue's state from the latest stored value of each slot.
+        """Rebuild the queue's state from its stored snapshot and changes, which `slots` holds in numbered
+        order.
 
         This generator yields after each bounded step. It raises UnsupportedFeatureError if a newer broker
         version stored the state.

@@ -132,7 +132,10 @@ class Queues:
         self.create(request.group, request.queue)
 
     def create(self, name: str, expected: JoinQueue, start_offsets: Sequence[int] = ()) -> None:
-        """Create the queue, unless it exists with the same definition."""
+        """Create the queue that `expected` defines, unless it already exists.
+
+        Raises InconsistentGroupProtocolError if it exists with a different definition.
+        """
         if (level := self._environment.topics.image.feature_level) < QUEUES_FEATURE_LEVEL:
             raise UnsupportedFeatureError(
                 f"work queues need feature level {QUEUES_FEATURE_LEVEL}, but the cluster is at level {level}"
@@ -161,7 +164,9 @@ class Queues:
         image = self._environment.topics.image
         topic = image.topics.get(topic_id)
         if topic is None and topic_id and not is_deleted(image, topic_id):
-            raise GroupLoadingError(f"the queue's host does not have metadata for topic {name} yet")
+            raise GroupLoadingError(
+                f"the broker that coordinates the queue does not have metadata for topic {name} yet"
+            )
         if topic is None or topic.name != name:
             raise UnknownTopicError(f"topic {name} was deleted")
         return topic
@@ -188,7 +193,7 @@ class Queues:
             if cursor.offset < state.header.redrive_offset:
                 raise GroupNotEmptyError(
                     f"queue {name} has not delivered all the dead letters of an earlier redrive",
-                    advice="Let the workers take them, and then discard the rest.",
+                    advice="Let the workers take them, and then discard the remaining dead letters.",
                 )
             state.set_cursor(DEAD_LETTERS, Cursor(end.offset))
             queue.reader.restart(DEAD_LETTERS)
@@ -230,11 +235,11 @@ class Queues:
             raise LeaseLostError(f"the transaction's jobs are no longer leased from queue {request.group}")
 
     def resolve(self, name: str, marker: WriteMarkersRequest) -> None:
-        """If the marker commits a transaction, apply the acknowledgements that it made in the queue `name`.
+        """Apply a transaction's acknowledgements to the queue `name`, if `marker` commits the transaction.
 
-        Call this before the marker clears the producer's pending acknowledgements from the group's stored
-        state. If the broker crashes between the two steps, the resent marker then still finds them.
+        Call this before applying the marker to the group, which discards those acknowledgements.
         """
+        # If the broker crashes between the two steps, the resent marker still finds the acknowledgements.
         queue = self._hosted.get(name)
         record = None if queue is None else queue.group.producers.get(marker.producer_id)
         if queue is not None and record is not None and is_committing(record, marker):

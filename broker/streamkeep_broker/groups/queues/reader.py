@@ -203,7 +203,9 @@ class TopicReader:
     # --- subscriptions ---
 
     def follow(self, topic_ids: Mapping[int, bytes]) -> None:
-        """Read exactly these partitions, each of the topic with the given id, from their current leaders."""
+        """Set the partitions to fetch from their leaders. `topic_ids` maps each partition number to its topic
+        id.
+        """
         for partition, source in list(self.sources.items()):
             if topic_ids.get(partition) != source.topic_id:
                 self.restart(partition)
@@ -392,9 +394,9 @@ class TopicReader:
         self._retry_soon()
 
     async def _look_up_bounds(self, source: Source, last_read_epoch: int) -> tuple[int, Cursor]:
-        """Ask the partition's leader for the log start offset and the end offset of `last_read_epoch`.
+        """Ask the partition's leader for the log start offset and the end offset of a leader epoch.
 
-        If `last_read_epoch` is 0, the partition's latest offset is returned as the end.
+        A `last_read_epoch` of 0 asks for the partition's latest offset as the end.
         """
         broker_id, leader_epoch = self._leader_of(source)
         ask = partial(
@@ -409,7 +411,7 @@ class TopicReader:
 
 
 def _frames(fetched: FetchedPartition, offset: int) -> Iterator[Frame]:
-    """Verify the fetched batches, which must cover all offsets from `offset` on."""
+    """Yield the fetched batches. Raises CorruptDataError if one is corrupt or offsets are missing."""
     aborted = AbortedBatches(
         [(each.producer_id, each.first_offset, each.marker_offset) for each in fetched.aborted]
     )

@@ -1,13 +1,12 @@
 """The stored state of a work queue: how far it has read, and which records are unfinished. Pure.
 
 Each partition has a *cursor*, the next offset to read. Unfinished records below the cursor are stored as
-*ranges* of consecutive offsets, and any other offset below it is finished. The exception is a queue ordered
-by key, where only the oldest unfinished record of each key, its *head*, has a range. The later records of
-that key below the cursor are unfinished by implication.
-
-Every modification is also noted in a pending change, which `change` returns for storing. A broker that takes
-over the queue passes the stored changes to `replay`, and so arrives at exactly the same state.
+ranges of consecutive offsets.
 """
+
+# A queue ordered by key stores only the oldest unfinished record of each key, its *head*. The later records
+# of that key are unfinished too, but are not stored. Every modification is noted in a pending change, which
+# `change` returns for storing. After a failover, `replay` rebuilds the same state from the stored changes.
 
 from __future__ import annotations
 
@@ -24,24 +23,22 @@ from streamkeep_proto.v1.queues_pb2 import QueueChange
 
 WAITING = 0
 FINISHED = -1
+# After a failover, the broker rereads the partition to find the successor. Keeping the finished record until
+# then prevents newer records with its key from being delivered out of order.
 PARKED = -2
-"""The state of a finished record that is kept so that later records with its key are not delivered yet.
-
-It is used while a broker that has taken over the queue rereads the partition to find those later records.
-"""
+"""The state of a finished record whose successor with the same key has not been found yet."""
 
 NO_KEY = 0
 SUSPECT_LOSSES = 2
-"""A record is suspected of crashing workers once this many of them have died while processing it."""
+"""The number of worker deaths during a record's processing after which the record is the suspected cause."""
 ROWS_PER_STEP = 1_000
-"""How many stored ranges are replayed before other tasks get to run."""
+"""How many rows of a queue's stored state are loaded before other tasks get to run."""
 
 
 class Range(NamedTuple):
-    """A run of consecutive unfinished records in one partition that all have the same delivery state.
+    """Consecutive unfinished records of one partition that have the same delivery state."""
 
-    `state` is the number of the member that has leased them, or a constant such as WAITING.
-    """
+    # `state` is the number of the member that has leased the records, or a constant such as WAITING.
 
     partition: int
     start: int
@@ -109,8 +106,9 @@ class QueueState:
         self.range_count = 0
         self.records: Counter[int] = Counter()
         """The number of records in each state."""
+        # The key is a `Range.state`, so records that are not leased count under a constant such as WAITING.
         self.suspects: Counter[int] = Counter()
-        """The number of records in each state that are suspected of crashing workers."""
+        """Counts the records that are suspected of crashing workers, by the member that has leased them."""
         self.heads: dict[tuple[int, int], int] = {}
         """The offset of the oldest unfinished record, by partition and key."""
         self.timers: list[tuple[int, int, int]] = []
@@ -159,23 +157,24 @@ class QueueState:
         return found
 
     def runs(self, partition: int, start: int, end: int) -> list[list[Range]]:
-        """Return the offset ranges of unfinished records between `start` and `end`, split into lists.
-
-        Each list has successive ranges with the same delivery state. A new list also begins at each multiple
-        of 2**31 offsets, so that a list's length fits into the format in which the queue is stored.
+        """Return the unfinished offset ranges between `start` and `end`, grouping neighbors in the same
+        state.
         """
+        # A group also ends at each multiple of 2**31 offsets, so that its length fits the storage format.
         found = self.between(partition, start, end)
         return [list(run) for _, run in groupby(found, key=lambda each: (each.state, each.start >> 31))]
 
     # --- modifications ---
 
     def put(self, row: Range) -> None:
-        """Set the state of the offsets in `row`, replacing any earlier state."""
+        """Store a range of offsets with its delivery state, overwriting what was stored for those offsets."""
         self._new_rows.append(row)
         self._overwrite(row)
 
     def remove(self, run: Sequence[Range]) -> None:
-        """Mark all records from the start of the first range in `run` to the end of the last as finished."""
+        """Remove finished records from the queue. `run` lists their successive offset ranges in one
+        partition.
+        """
         self.put(Range(run[0].partition, run[0].start, run[-1].end, FINISHED))
 
     def set_cursor(self, partition: int, cursor: Cursor) -> None:

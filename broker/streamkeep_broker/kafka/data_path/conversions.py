@@ -23,16 +23,14 @@ LARGE_BYTES = 64 * KIB
 Large batches wait for each other, so that only one is converted at a time. So do compressed batches, whose
 real size is unknown.
 """
+# Kept short because a native client's append takes several event loop iterations, and conversions for Kafka
+# clients can delay every one.
 SHARE_S = 0.002
-"""Batch conversions yield to other tasks after this much time.
-
-An append from the SDK needs several event loop iterations, and a longer time would delay each of them while
-Kafka clients keep the broker busy.
-"""
+"""Batch conversions yield to other tasks after this much time."""
 
 
 class Conversions:
-    """Converts batches either to or from Kafka's format, in steps.
+    """Runs conversions between Kafka's batch format and Streamkeep's without blocking the event loop.
 
     Large and compressed batches are converted one at a time, so that only one is in memory uncompressed.
     """

@@ -134,8 +134,9 @@ class _Item:
     room_bytes: int
     batches: list[bytes] = field(default_factory=list)
     gap: FrameHeader | None = None
-    """The header of the last stored batch that was read, if the response has no record at its last offset,
-    for example after compaction. A placeholder batch is then added to move the consumer past that offset.
+    """The header of the last batch read, if that batch ends in offsets without records, as after compaction.
+
+    The response then gets a placeholder batch that moves the consumer past those offsets.
     """
 
 
@@ -252,7 +253,7 @@ class Fetch:
         return log.last_stable_offset if self._is_committed else log.high_watermark
 
     def _room_for(self, item: _Item) -> int:
-        """Return how many more bytes the partition may add: none while unsent responses fill the budget."""
+        """Return how many bytes the partition may add to the response, or 0 if fetch memory is used up."""
         return min(item.room_bytes, self._room_bytes) if self._budget.has_room() else 0
 
     def _has_news(self, item: _Item) -> bool:

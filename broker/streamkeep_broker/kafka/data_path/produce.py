@@ -63,12 +63,10 @@ _OVERRIDES: Final[Overrides] = {
 
 
 class AwaitedRetries:
-    """Tracks the batches on one connection that got a retriable error and have not been resent yet.
+    """Tracks a connection's failed batches until they are resent, so that later ones cannot overtake them."""
 
-    A partition accepts any sequence number from a producer that it does not know, because the producer's
-    state may have expired. If a producer's first batch fails, its later in-flight batches could therefore be
-    appended out of order. This class detects those batches, so that they can be rejected.
-    """
+    # A partition accepts any sequence number from a producer that it does not know, because the producer's
+    # state may have expired. It therefore cannot notice that a producer's first batch is missing.
 
     def __init__(self) -> None:
         self._batches: dict[tuple[str, int, int], tuple[int, int]] = {}
@@ -85,10 +83,10 @@ class AwaitedRetries:
         return True
 
     def forget(self, topic: str, index: int, header: BatchHeader) -> None:
-        """Stop waiting for the producer to resend its failed batch to this partition.
+        """Stop tracking the producer's failed batch for this partition.
 
-        Call this once the partition has stored a batch of the producer, perhaps through another leader. From
-        then on, the partition's own sequence check keeps the batches in order.
+        Call this once the partition knows the producer, because its sequence check then keeps batches in
+        order.
         """
         del self._batches[topic, index, header.producer_id]
 
@@ -308,12 +306,10 @@ class Produce:
 def _as_transactional(produced: ProducedBatch, client_epoch: int, partition: Partition) -> ProducedBatch:
     """Return a transactional batch with `client_epoch`, the producer epoch that the client sent, attached.
 
-    The batch itself is stored under an epoch from the transaction coordinator. That epoch equals
-    `client_epoch` in the client's first transaction with it, and is higher in later ones.
-
-    In that first transaction, a producer that the partition does not know must start at sequence 0, or
-    OutOfOrderSequenceError is raised. In later ones, the producer's state may simply have expired.
+    Raises OutOfOrderSequenceError if a new producer does not start at sequence 0.
     """
+    # The batch is stored under the coordinator's epoch, which starts at `client_epoch` and rises with each
+    # transaction. After the first transaction, an unknown producer's state may simply have expired.
     batch = produced.batch
     is_first_transaction = batch.producer_epoch == client_epoch
     if (

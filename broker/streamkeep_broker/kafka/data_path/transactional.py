@@ -1,10 +1,11 @@
-"""Verifies a Kafka producer's transactional batches, and finds the producer epoch to store them under.
+"""Verifies a Kafka producer's transactional batches with the transaction coordinator.
 
-Before a partition's leader appends a transaction's first batch, it asks the transaction coordinator. The
-coordinator fences an outdated producer, and makes sure that the partition will get a transaction marker. It
-answers with the *stored epoch*, which rises with every transaction even if the client keeps its own epoch.
-The connection's later requests wait meanwhile, so batches stay in order.
+The coordinator fences outdated producers, and returns the producer epoch to store the batches under.
 """
+
+# The leader asks before it appends a transaction's first batch, which ensures that the partition will get a
+# marker. The returned *stored epoch* is new for every transaction, even if the client keeps its own epoch.
+# The connection's later requests wait meanwhile, so batches stay in order.
 
 from __future__ import annotations
 

@@ -294,7 +294,10 @@ def _resolve(
     partitions: Iterable[_CommittedPartition | wire.OffsetDeleteRequestPartition],
     refusal: ErrorCode,
 ) -> dict[int, Partition | ErrorCode]:
-    """Map each partition number to the partition, or to the reason why the client cannot use it."""
+    """Return the topic id and number of each requested partition, or an error code if it does not exist.
+
+    A nonzero `refusal` is an error code to return for all of the partitions.
+    """
     topic = image.topic(name)
     return {
         number: (topic.topic_id, number)

@@ -175,12 +175,11 @@ class CoordinatorHandlers(Handlers):
         return call.check(DESCRIBE, TRANSACTIONAL_ID, key)
 
     async def create_internal_topic(self, topic: str, key: str, call: Call) -> None:
-        """Have the coordinator create the internal topic that stores group or transaction state.
+        """Request the creation of the internal topic for group or transaction state, ignoring errors.
 
-        Then wait until this broker knows which broker hosts `key`, a group or transactional id. Waiting saves
-        the client a retry backoff. Errors are ignored here, and the client then gets
-        COORDINATOR_NOT_AVAILABLE.
+        Waits briefly until `key`, a group or transactional id, has a coordinator.
         """
+        # Waiting saves the client a retry backoff. After an error, it gets COORDINATOR_NOT_AVAILABLE.
         forwarder = Forwarder(self.broker)
         with suppress(StreamkeepError, TimeoutError):
             if topic == OFFSETS_TOPIC:

@@ -11,12 +11,10 @@ CACHE_BYTES = 32 * MIB
 ENTRY_OVERHEAD_BYTES = 400
 """The memory that an entry takes besides the batch's bytes."""
 
+# Truncation changes the epoch at an offset, and compaction changes the checksum. The cache therefore never
+# needs to be invalidated.
 BatchKey = tuple[tuple[bytes, int], int, int, int]
-"""A frame's topic id and partition, base offset, leader epoch and `records_crc32c`.
-
-Truncation changes the epoch at an offset, and compaction changes the checksum. An outdated entry is therefore
-never found, and nothing needs to be invalidated.
-"""
+"""The cache key of a stored batch: topic id and partition, base offset, leader epoch and checksum."""
 
 
 class BatchCache:

@@ -38,7 +38,7 @@ from streamkeep_common.records.codec_frames import check_codec_frame
 from streamkeep_proto.v1.records_pb2 import RecordBatch, Records
 
 STEP_ITEMS = 2_000
-"""The number of records and headers that one step of a conversion handles."""
+"""How many records and headers are converted from Kafka's format before other tasks get to run."""
 
 
 class ProducedBatch(NamedTuple):
@@ -96,7 +96,10 @@ def _check_header(header: BatchHeader) -> None:
     if count > MAX_RECORDS_PER_BATCH:  # producers split a batch that is too large
         raise BatchTooLargeError(f"the batch has {count} records; the limit is {MAX_RECORDS_PER_BATCH}")
     if count < 1 or header.last_offset_delta != count - 1:
-        raise InvalidBatchError(f"the last offset delta is {header.last_offset_delta} for {count} records")
+        raise InvalidBatchError(
+            f"the last offset delta is {header.last_offset_delta} for {count} records; "
+            "a batch needs at least one record, and a delta of one less than its record count"
+        )
     if header.producer_id == NO_PRODUCER_ID and not header.attributes & TRANSACTIONAL:
         return
     if header.producer_id == 0:

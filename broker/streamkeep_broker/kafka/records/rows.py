@@ -109,7 +109,7 @@ class RowReader:
 
     def __init__(self, data: bytes, record_count: int, max_headers_per_record: int) -> None:
         self.keys: list[bytes] = []
-        """Pieces of the serialized field `Records.keys`. The same holds for `values` and `headers`."""
+        """The record keys read so far, as chunks of protobuf bytes that are joined at the end."""
         self.values: list[bytes] = []
         self.headers: list[bytes] = []
         self.timestamp_deltas: list[int] = []
@@ -125,9 +125,10 @@ class RowReader:
         self._last_header_count: i64 = 0
 
     def read(self, limit: int) -> bool:
-        """Read about `limit` more records and headers, and return whether any are left.
+        """Parse more of the batch's records, and return whether any are left.
 
-        Raises ValueError if the rows are malformed.
+        `limit` roughly bounds the work, counting each record and each header as one. Raises ValueError if a
+        record is malformed.
         """
         first: i64 = len(self.timestamp_deltas)
         try:
@@ -225,7 +226,7 @@ def _copy_field(data: bytes, at: i64, prefixes: list[bytes], pieces: list[bytes]
 def _header_fields(row: bytes, max_headers: i64) -> tuple[bytes, i64]:
     """Convert a Kafka record's headers to protobuf, and return the encoded bytes and the number of headers.
 
-    `row` is the part of the record after its value. The result is a RecordHeaders message without `index`.
+    `row` is the part of the record after its value.
     """
     count, at = _read_varint(row, 0)
     if count & 1 or count >> 1 > max_headers:
@@ -256,7 +257,7 @@ def _header_fields(row: bytes, max_headers: i64) -> tuple[bytes, i64]:
         pieces.append(row[at : at + size])
         at += size
     if at != len(row):
-        raise ValueError("the length of a record does not match its headers")
+        raise ValueError("the length of a record does not match its headers: extra bytes follow them")
     if nulls:
         pieces.append(_NULL_HEADERS_TAG + _varint(len(nulls)) + nulls)
     return b"".join(pieces), count
@@ -282,7 +283,10 @@ class RowWriter:
         self._offset_deltas = offset_deltas
 
     def write(self, first: i64, stop: i64, headers: dict[int, bytes]) -> bytes:
-        """Return rows `first` to `stop` - 1. `headers` holds results of `encode_headers` by record index."""
+        """Encode the records from index `first` to `stop` - 1 in Kafka's format.
+
+        `headers` maps a record's index to its already encoded headers.
+        """
         keys, values, zigzags = self._keys, self._values, _ZIGZAGS
         timestamp_deltas, offset_deltas = self._timestamp_deltas, self._offset_deltas
         pieces: list[bytes] = []
@@ -321,7 +325,7 @@ class RowWriter:
 
 
 def encode_headers(names: list[str], values: list[bytes], null_values: list[int]) -> bytes:
-    """Return one record's headers as they appear at the end of its row."""
+    """Encode one record's headers in Kafka's format. `null_values` has the indexes of null values."""
     pieces = [_zigzag(len(names))]
     for place in range(len(names)):
         name, value = names[place].encode(), values[place]

@@ -35,7 +35,7 @@ def decode_prefix(data: bytes) -> RequestPrefix:
     if data.startswith(b"\x16\x03"):
         raise MalformedError("the client uses TLS, but this listener does not")
     if prefix.remaining_bytes < INT16.size:
-        raise MalformedError(f"a request cannot have {prefix.size_bytes} bytes")
+        raise MalformedError(f"a request cannot have {prefix.size_bytes} bytes; its header alone needs more")
     return prefix
 
 

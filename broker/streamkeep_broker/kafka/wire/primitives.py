@@ -67,7 +67,7 @@ class Reader:
         return range(count)
 
     def tagged_fields(self) -> Iterator[tuple[int, int]]:
-        """Yield the tag and size of each tagged field. The caller reads all of its value, or none of it."""
+        """Yield the tag and size of each tagged field. A value that the caller does not read is skipped."""
         for _ in self.items(self.varint()):
             tag, size = self.varint(), self.varint()
             start = self.position

@@ -38,7 +38,8 @@ async def _hash(
     for _ in range(ATTEMPTS):
         if log.compacted.compacted_end > to_offset:
             raise OffsetNotAvailableError(
-                f"{log.name} is compacted beyond offset {to_offset}; request a higher end offset"
+                f"{log.name} is compacted beyond offset {to_offset}; request a higher end offset "
+                "to hash its values"
             )
         segments = [
             each for each in log.segments if each.next_offset > from_offset and each.base_offset < to_offset

@@ -37,8 +37,9 @@ class CleaningTask:
     """The input of one compaction pass: the segments to compact, and the limits and times that apply."""
 
     directory: str
+    # They are sealed and committed, and begin with the log's first segment.
     groups: Sequence[Sequence[SegmentFile]]
-    """Sealed and committed segments, from the log's first on. Each group becomes one segment."""
+    """The segments to compact, in log order. Each inner sequence is merged into one segment."""
     cleaned_end: int
     map_bytes: int
     interval_bytes: int
@@ -47,11 +48,9 @@ class CleaningTask:
     drop_below: int
     live_producers: Sequence[int]
     aborted: AbortedRanges = ()
+    # `now_ms` is used instead if it is later.
     stamp_ms: int = 0
-    """The time at which `delete_retention_ms` starts for tombstones that are compacted for the first time.
-
-    If this value is earlier than the task's current time (the field `now_ms`), the current time is used.
-    """
+    """The timestamp from which newly compacted tombstones are kept for `delete_retention_ms`."""
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -65,10 +64,7 @@ class CleanedSegment:
     end_offset: int
     size: int
     mapped_end: int
-    """The offset up to which this pass mapped keys to their latest offsets.
-
-    Only records below it can have caused older records with the same key to be removed.
-    """
+    """The offset up to which this compaction pass scanned the log for the latest record of each key."""
     dropped_end: int
     """Tombstones below this offset may have been dropped, by this pass or an earlier one."""
     newly_dropped_end: int

@@ -1,8 +1,7 @@
-"""How far a log has been compacted, and the two small files that record it.
+"""How far a log has been compacted, and the two small files that record it."""
 
-One file is written when this replica compacts its own log. The other is written when it flushes batches that
-its leader had already compacted. The two writers run concurrently, so each needs its own file.
-"""
+# One file tracks this replica's own compaction. The other tracks batches that arrived already compacted from
+# the leader. The two are updated concurrently, so they cannot share a file.
 
 from __future__ import annotations
 
@@ -29,28 +28,23 @@ _TITLE = "streamkeep compaction 1: cleaned end, dropped end, compacted end"
 
 
 class Extent(NamedTuple):
-    """The offsets up to which compaction has affected a log. Each is 0 if it never has."""
+    """How far a log has been compacted. All fields are 0 for a log that was never compacted."""
 
     cleaned_end: int
     """This replica's cleaner has removed duplicate keys below this offset. The dirty part starts here."""
     dropped_end: int
     """Tombstones may be missing below this offset. A follower whose log ends below it would keep deleted
     keys."""
+    # This includes records that only caused older ones to be removed. The offset exceeds the high watermark
+    # only in a mirror topic, which copies batches that the source cluster has compacted.
     compacted_end: int
-    """The offset below which compaction, on any replica, may have removed records or used them to supersede
-    others.
-
-    It is normally at or below the high watermark. In a mirror topic it can be higher, because the mirror
-    copies batches that were already compacted in the source cluster.
-    """
+    """The offset below which the log may have been compacted, by this replica or another."""
 
     def merged(self, other: Extent) -> Extent:
         return Extent._make(map(max, self, other))
 
     def with_frame(self, header: FrameHeader) -> Extent:
-        """Return this record of how far the log is compacted, extended to cover the batch if that is
-        compacted.
-        """
+        """Return the log's compaction offsets as they are after appending the batch with this header."""
         if not header.leader_flags & COMPACTED:
             return self
         dropped_end = header.next_offset if header.leader_flags & TOMBSTONES_DROPPED else 0
@@ -68,11 +62,11 @@ def encode_extent(extent: Extent) -> bytes:
 def recover_extent(
     disk: Disk, directory: Path, segments: Sequence[Segment], *, scanned: Extent, notes: list[str]
 ) -> Extent:
-    """Determine how far a log that is being opened has been compacted, and store that durably.
+    """Work out how far a log has been compacted when it is opened, and store the result durably.
 
-    The result combines the compaction state files with `scanned`, the offsets derived from the batches that
-    recovery has read. The files alone may be out of date after a crash. Blocking; raises OSError.
+    `scanned` is how far the batches that recovery has read were compacted. Blocking; raises OSError.
     """
+    # The state files may be out of date after a crash, so they are combined with `scanned`.
     own, copied = (_read(disk, directory / name) for name in (COMPACTION_NAME, COPIED_COMPACTION_NAME))
     stored = (own or NEVER).merged(copied or NEVER)
     is_damaged = own is None or copied is None

@@ -1,8 +1,8 @@
 """Crash-safe replacement of segments by the compacted segment made from them. Blocking.
 
-The new files are first made durable next to the old ones. An intent file (the "order") is then written
-atomically, which commits the replacement: after a crash, recovery finds that file and completes the work. If
-there is no intent file, recovery deletes the new files.
+The new files are first made durable next to the old ones. Writing an intent file then commits the
+replacement. After a crash, recovery completes the work if that file exists, and otherwise deletes the new
+files.
 """
 
 from __future__ import annotations

@@ -1,20 +1,16 @@
 """Rewrites a log's stored batches (frames) into their compacted form. Pure.
 
 The output covers the same offsets without gaps, and every surviving record keeps its offset. Small batches
-are merged, and ranges without records become empty batches. The last batch of an active producer stays
-separate, even if it becomes empty, so that its sequence numbers survive.
-
-A tombstone is dropped `delete_retention_ms` after this replica first compacted it. That first pass removed
-all older records of the key, because every pass starts at the beginning of the log.
-
-Compaction stays below the last stable offset, so every transaction that it sees has ended. Aborted batches
-are emptied, and committed ones become non-transactional. After that, only a follower that copied the original
-batches needs the transaction marker. Markers are therefore kept and dropped like tombstones, and a follower
-that misses one copies the log again.
-
-Some markers also record their producer's next sequence number. Such a marker is kept while it is an active
-producer's last batch. Without it, a new replica would take an outdated sequence number from an older batch.
+are merged, and ranges without records become empty batches. Aborted batches are emptied, and committed ones
+become non-transactional.
 """
+
+# A tombstone is dropped `delete_retention_ms` after this replica first compacted it, which removed all older
+# records of its key. Transaction markers expire in the same way, because only a follower that copied the
+# original batches still needs them. A follower that misses a marker copies the log again. Compaction stays
+# below the last stable offset, so every transaction that it sees has ended. An active producer's last batch,
+# even an empty one or a marker with a sequence number, is kept separate so that new replicas learn the
+# producer's sequence.
 
 from __future__ import annotations
 
@@ -46,26 +42,20 @@ class Rules(NamedTuple):
 
     now_ms: int
     delete_retention_ms: int
+    # For tombstones at or above this offset, `delete_retention_ms` counts from this pass, even if the leader
+    # compacted them earlier.
     cleaned_end: int
-    """The offset up to which this replica has compacted the log in earlier passes.
-
-    For tombstones at or above it, `delete_retention_ms` counts from this pass. Any earlier time that the
-    leader's compaction stored in their batch is ignored.
-    """
+    """The offset up to which this replica has compacted the log in earlier passes."""
     drop_below: int
-    """Only tombstones below this offset may be dropped, because a follower has not replicated the later
-    ones.
-    """
+    """Tombstones at or above this offset must be kept, because some follower may still need them."""
     last_batches: Mapping[int, int]
     """The base offset of each active producer's last batch, by producer id. From that offset on, compaction
     keeps the producer's id and sequence numbers, so that duplicates can still be detected.
     """
     aborted: AbortedBatches
+    # `now_ms` is used instead if it is later.
     stamp_ms: int = 0
-    """The time at which `delete_retention_ms` starts for tombstones that are compacted for the first time.
-
-    If this value is earlier than the pass's current time (the field `now_ms`), the current time is used.
-    """
+    """The timestamp from which newly compacted tombstones are kept for `delete_retention_ms`."""
 
 
 class Survivors(NamedTuple):
@@ -142,9 +132,9 @@ class Rewriter:
         return header.base_offset >= self._rules.last_batches.get(header.producer_id, header.next_offset)
 
     def _decided(self, frame: bytes, header: FrameHeader) -> bytes:
-        """Convert a transactional batch, or an expired transaction marker, into a non-transactional batch.
+        """Convert a batch of an ended transaction into a non-transactional batch.
 
-        A committed batch keeps its records. An aborted batch or a marker becomes an empty batch.
+        A committed batch keeps its records. An aborted batch or a transaction marker becomes empty.
         """
         if header.attributes & CONTROL:
             self.tombstones_dropped_end = header.next_offset

@@ -18,14 +18,14 @@ SegmentFile = tuple[int, int, int]
 
 
 def file_of(segment: Segment) -> SegmentFile:
-    """Describe a segment's file to a child process, as a tuple of its base offset, end offset and size."""
+    """Return the segment's base offset, end offset and size, which suffice to read its file."""
     return segment.base_offset, segment.next_offset, segment.size
 
 
 def frames_of(
     disk: Disk, directory: Path, segment: SegmentFile, pace: Pace
 ) -> Iterator[tuple[FrameWalk, Frame]]:
-    """Yield each batch (frame) of a segment file, with the reader from which to get its records.
+    """Yield a file reader and a batch for each batch in a segment file. The reader can load the records.
 
     Raises OSError, or BadFrameError for an invalid or missing batch.
     """

@@ -15,15 +15,13 @@ L = TypeVar("L")
 
 DUE_BYTES: Final = 4 * MIB
 """The amount of unflushed data that triggers a flush."""
+# A disk that writes 100 MB/s flushes this amount in 0.3 s.
 DEEP_BYTES: Final = 32 * MIB
-"""The amount of unflushed data on a disk at which acknowledgements start to wait for flushes.
-
-Writing this much takes 0.3 s at 100 MB/s.
-"""
+"""Once a disk has this much unflushed data, producers must wait for flushes."""
 
 
 class Backlog(Generic[L]):
-    """Counts the unflushed bytes of each log with durability `os` on one disk, and decides when to flush."""
+    """Counts the bytes on one disk that were acknowledged without a flush, and decides when to flush them."""
 
     def __init__(self) -> None:
         self._unflushed: dict[L, int] = {}
@@ -38,11 +36,8 @@ class Backlog(Generic[L]):
         return self._size_bytes >= DEEP_BYTES
 
     def add(self, log: L, size: int) -> list[L]:
-        """Record an append of `size` bytes to the log, and return the logs that should be flushed now.
-
-        The list is empty until `DUE_BYTES` have been appended since this method last returned any logs. While
-        the disk has so much unflushed data that producers must wait, every call returns logs to flush.
-        """
+        """Record an append of `size` bytes to the log, and return the logs that should be flushed now."""
+        # Flushes are requested once per `DUE_BYTES`, or on every append while producers are made to wait.
         self._unflushed[log] = self._unflushed.get(log, 0) + size
         self._size_bytes += size
         self._unrequested[log] = None

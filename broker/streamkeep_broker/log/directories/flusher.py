@@ -34,11 +34,9 @@ LOGS_PER_FLUSH = 1_000
 RETRY_S = 0.1
 """The delay before retrying a flush that ran out of file descriptors."""
 
+# Within this limit, a flush that took t seconds affects `Flusher.delay_s` for 3t seconds.
 REMEMBERED_S = 10.0
-"""The longest time for which one slow flush determines `Flusher.delay_s`, the expected duration of a flush.
-
-Within this limit, a flush that took t seconds is remembered for 3t seconds.
-"""
+"""The longest time for which one slow flush raises the estimate of how long flushes take."""
 
 MAX_SINGLE_SYNCS = 4
 """The most files and directories that are synced one by one.
@@ -146,7 +144,7 @@ class FlushedLog(Protocol):
 
     @property
     def needs_flush(self) -> bool:
-        """Whether the log needs another flush even though nothing was appended."""
+        """Whether the log has changes other than appended records that still need a flush."""
         ...
 
     @property
@@ -167,7 +165,7 @@ class FlushObserver(Protocol):
         ...
 
     def flush_lacks_room(self, flusher: Flusher) -> None:
-        """Called when a log cannot write the metadata for its flush because the disk is full.
+        """Called when a log's flush cannot start because the disk is full.
 
         The flush is tried again when `Flusher.retry` is called.
         """
@@ -195,11 +193,9 @@ class Flusher:
         self._observer = observer
         self._stall_s = stall_ms / 1000
         self._loop = asyncio.get_running_loop()
+        # A low-priority log lets other logs go first, but only for one flush.
         self._waiting: dict[FlushedLog, bool] = {}
-        """The logs that are waiting for a flush, each with whether it has low priority.
-
-        A low-priority log is left out of a flush that has other logs, and then gets normal priority.
-        """
+        """The logs that are waiting for a flush, each with whether it has low priority."""
         self._forgotten: dict[FlushedLog, Callable[[], None]] = {}
         self._new_names: dict[Path, None] = {}
         self._armed = False
@@ -230,17 +226,15 @@ class Flusher:
     def request(self, log: FlushedLog, *, unhurried: bool = False) -> None:
         """Schedule a flush of the log. When it is done, the log and its replica are notified.
 
-        An `unhurried` log is flushed after the other waiting logs, so that its data does not delay them.
+        `unhurried` gives the flush low priority, so that other waiting logs go first.
         """
         if not self._failed:
             self._waiting[log] = unhurried and self._waiting.get(log, True)
             self._arm()
 
     def wrote_behind(self, log: FlushedLog, size: int) -> None:
-        """Count an append that is acknowledged without a flush (the topic setting `durability=os`).
-
-        Once enough such data has accumulated, a background flush starts, so that the disk does not fall far
-        behind.
+        """Count an append that was acknowledged without a flush, and start a flush if enough have
+        accumulated.
         """
         for each in self.backlog.add(log, size):
             self.request(each, unhurried=True)
@@ -413,7 +407,7 @@ class Flusher:
         self._notify_settled()
 
     def _notify_flush_ended(self) -> None:
-        """Notify the callers of `forget` and `barrier` that the running flush has ended."""
+        """Notify everything that is waiting for the running flush to end."""
         forgotten, self._forgotten = self._forgotten, {}
         for then in forgotten.values():
             then()

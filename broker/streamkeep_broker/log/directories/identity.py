@@ -46,11 +46,10 @@ class DirectoryRefusedError(StreamkeepError):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The contents of the identity file.
+    """The contents of the file that says which broker and cluster a log directory belongs to."""
 
-    `cluster_id` is empty until the broker first registers with a cluster. `cluster_epoch` is the latest
-    cluster epoch seen, or 0. `boot_id` identifies the boot during which the logs were last opened.
-    """
+    # `cluster_id` is empty until the broker first registers with a cluster. `cluster_epoch` is the latest
+    # cluster epoch seen, or 0. `boot_id` is the operating system's boot id when the logs were last opened.
 
     directory_id: bytes
     broker_id: int
@@ -68,9 +67,9 @@ class Claim:
     is_new: bool
     was_stopped_cleanly: bool
     same_boot: bool
-    """Whether the machine has been up without a reboot since a broker last opened all logs in this directory.
+    """Whether a broker has already opened this directory's logs since the machine last booted.
 
-    If so, everything written since then is in the page cache or on disk.
+    If so, no write can have been lost from the page cache.
     """
 
 
@@ -102,7 +101,7 @@ def claim(disk: Disk, path: Path, *, broker_id: int, rng: random.Random) -> Clai
 def bind_to_cluster(
     disk: Disk, path: Path, identity: Identity, cluster_id: str, cluster_epoch: int
 ) -> Identity:
-    """Store the cluster id and cluster epoch in the directory's identity file, and return the new identity.
+    """Record in the directory's identity file which cluster it belongs to, and return the new identity.
 
     Raises ClusterMismatchError if the directory belongs to another cluster, or OSError.
     """
@@ -119,7 +118,11 @@ def bind_to_cluster(
         if not identity.cluster_id or error.errno not in OUT_OF_SPACE:
             raise
         # The process still has the epoch in memory, and a full disk must not keep the broker from joining.
-        _logger.warning("%s is full: could not record cluster epoch %d", path, cluster_epoch)
+        _logger.warning(
+            "%s is full: could not record cluster epoch %d in its identity file; continuing without it",
+            path,
+            cluster_epoch,
+        )
         return identity
     return bound
 
@@ -140,7 +143,7 @@ def note_opened(disk: Disk, path: Path, identity: Identity) -> Identity:
             raise
         # The next start will assume a reboot and be more willing to treat damage as a torn tail. A full disk
         # must not keep the broker from serving its data.
-        _logger.warning("%s is full: could not record the boot id", path)
+        _logger.warning("%s is full: could not record the boot id; the next start will assume a reboot", path)
         return identity
     return opened
 
@@ -220,7 +223,7 @@ def _read(disk: Disk, path: Path) -> Identity | None:
 def _parse(lines: list[str]) -> Identity:
     title, *rest = lines
     if title != _TITLE:
-        raise BrokenSealError(f"its first line is not {_TITLE!r}")
+        raise BrokenSealError(f"the identity file's first line is not {_TITLE!r}")
     fields = dict(line.split(" ", 1) for line in rest)
     try:
         return Identity(

@@ -54,7 +54,8 @@ class LogOpener:
         self._on_flush = on_flush
 
     def take(self, held: ClaimedDirectory) -> OpenDirectory:
-        """Attach a locked log directory to the `Volume` of its file system. Its logs are not opened yet."""
+        """Start using a log directory that this broker has locked, without opening its logs yet."""
+        # Directories on the same file system share one `Volume`.
         volume = self._volumes.get(held.file_system.id)
         if volume is None:
             volume = self._volumes[held.file_system.id] = Volume(

@@ -52,13 +52,9 @@ class OpenDirectory:
         """Logs that exist but could not be opened yet. No new log may be created in their place."""
         self.logs_were_opened = False
         """Whether opening was attempted for every log, so that each is in `logs` or in `unopened`."""
+        # While this is false, a shutdown must not mark the directory as clean, which would hide the crash.
         self.start_is_known = claim.was_stopped_cleanly
-        """Whether the broker's previous run needs no crash report: it ended cleanly, or the coordinators were
-        told.
-
-        While this is false, a shutdown must not mark the directory as clean, because that would hide the
-        crash.
-        """
+        """Whether the last shutdown was clean, or has been reported to the cluster as unclean."""
         self.spare_descriptors: Callable[[], None] = lambda: None
         """A function that closes idle cached files, to free descriptors for checkpoints and
         directory syncs.
@@ -125,8 +121,7 @@ class OpenDirectory:
     def request_flush(self, log: PartitionLog, *, unhurried: bool) -> None:
         """Schedule a flush of the log if its durability is `fsync` or it has just rolled a segment.
 
-        `unhurried` gives the flush low priority. Other logs are not flushed now, but periodically or once
-        enough data has accumulated.
+        `unhurried` gives the flush low priority.
         """
         is_awaited = log.settings.durability == "fsync"
         if not log.is_suspended and (is_awaited or log.needs_flush):
@@ -216,10 +211,10 @@ class OpenDirectory:
     def is_being_removed(self, name: str) -> bool:
         """Return whether a previous log with this directory name is still being removed.
 
-        A new log of that name must wait until the old directory and its checkpoint entry are gone, or it
-        would inherit the old offsets. After this method has returned true, the end of the removal is
-        announced through `Volume.on_change`, so that the caller can try again.
+        If so, a new log of that name must wait, or it would inherit the old log's checkpointed offsets.
         """
+        # After a true result, `Volume.on_change` is called when the removal ends, so that the caller can
+        # retry.
         is_being_removed = name in self._leaving or name in self.logs
         self._removal_is_awaited = self._removal_is_awaited or is_being_removed
         return is_being_removed
@@ -312,11 +307,8 @@ class OpenDirectory:
             _logger.exception("could not shut down %s cleanly; the next start runs log recovery", self.path)
 
     def _can_be_left_clean(self) -> bool:
-        """Return whether the clean-shutdown marker may be written, which lets the next start skip recovery.
-
-        All logs must be open, flushed and free of corruption. The broker must also have registered, if its
-        previous shutdown was unclean, so that the coordinators have learned of that crash.
-        """
+        """Return whether the clean-shutdown marker may be written, so the next start skips recovery."""
+        # All logs must be open, flushed and intact. An earlier crash must have been reported to the cluster.
         return (
             self.logs_were_opened
             and not self.unopened
@@ -333,12 +325,9 @@ class OpenDirectory:
 
 
 def checkpoint_of(log: PartitionLog) -> Checkpoint:
-    """Return the offsets to checkpoint for the log, which recovery relies on after a power failure.
-
-    The recovery point of a corrupt log stays at the first corrupt offset, so that the next start finds the
-    corruption again. While the log is being truncated or quarantined, the offsets that were lowered for that
-    operation are returned instead.
-    """
+    """Return the offsets to checkpoint for the log, which recovery relies on after a power failure."""
+    # During a truncation or quarantine, `log.lowered` has offsets that are safe if the broker crashes. A
+    # corrupt log's recovery point stays at the first corrupt offset, so that the next start finds it again.
     if log.lowered is not None:
         return log.lowered
     flushed_end = log.flushed_end_offset

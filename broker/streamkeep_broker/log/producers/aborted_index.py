@@ -1,8 +1,7 @@
-"""The aborted transactions of one partition, searchable by offset range. Pure.
+"""The aborted transactions of one partition, searchable by offset range. Pure."""
 
-An entry takes 32 bytes of memory until retention or compaction has removed the transaction's records. The
-entries are stored in the producer snapshots, each of which holds those of one segment.
-"""
+# An entry takes 32 bytes of memory until retention or compaction removes the transaction's records. On disk,
+# each producer snapshot stores the entries of one segment.
 
 from __future__ import annotations
 
@@ -22,11 +21,9 @@ class AbortedTransaction(NamedTuple):
     producer_id: int
     first_offset: int
     marker_offset: int
+    # A search for aborted transactions that start below the offset can therefore stop at this entry.
     stable_offset: int
-    """A lower bound on the first offset of every transaction that ended later than this one.
-
-    A search for aborted transactions that start below this offset can therefore stop at this entry.
-    """
+    """No transaction that ended after this one starts below this offset."""
 
 
 _WIDTH = len(AbortedTransaction._fields)

@@ -1,10 +1,10 @@
 """The `.snapshot` file: the state of all producers at an offset, with a checksum. Pure.
 
-If the log has had transactions, a second section follows the producers. It lists the open transactions, and
-the aborted transactions of only the last segment. Older aborted transactions are in earlier snapshots. The
-section therefore also stores the offset of the previous abort marker, from which recovery finds the earlier
-snapshot that it needs.
+If the log has had transactions, the file also lists the open ones, and those aborted in the last segment.
 """
+
+# Older aborted transactions are in earlier snapshots. The file stores the offset of the previous abort
+# marker, which leads recovery to the earlier snapshot that it needs.
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def decode_snapshot(data: bytes, offset: int) -> ProducerStates:
     if magic != MAGIC or found_offset != offset:
         raise BrokenSnapshotError(f"the file is not the producer snapshot of offset {offset}")
     if crc32c(body, crc32c(_SEALED.pack(offset, producers))) != checksum:
-        raise BrokenSnapshotError("it does not match its checksum")
+        raise BrokenSnapshotError("the producer snapshot does not match its checksum")
     states = ProducerStates()
     position = 0
     for _ in range(producers):

@@ -32,13 +32,10 @@ _SEQUENCES = MAX_SEQUENCE + 1
 NO_SEQUENCE = -1
 """The placeholder in `StoredBatch.first_sequence` for a transaction marker, which has no sequence numbers."""
 
+# This overrides a shorter `producer_expiration_ms`, so that a delayed batch of the ended transaction is still
+# fenced.
 MIN_FENCE_MS = 600_000
-"""The minimum time for which a transaction marker's producer epoch is remembered, despite
-`producer_expiration_ms`.
-
-The epoch must still fence a late first batch of the ended transaction, which may be waiting for its partition
-to be added to the transaction.
-"""
+"""The minimum time for which a partition remembers the producer epoch of a transaction marker."""
 
 
 class Duplicate(NamedTuple):
@@ -102,8 +99,8 @@ class ProducerStates:
     ) -> Duplicate | None:
         """Return None if the batch may be appended, or a Duplicate if it already was.
 
-        `client_epoch` is the epoch that a Kafka producer sent, if the batch is to be stored under another.
-        Sequence numbers restart only with a new client epoch.
+        `client_epoch` is the epoch that a Kafka producer sent, which may be lower than the coordinator's
+        `producer_epoch`. Sequence numbers restart only with a new client epoch.
 
         Raises UnknownProducerError (no state, and not a first batch), ProducerFencedError (an older epoch),
         DuplicateSequenceError (a duplicate too old to locate) or OutOfOrderSequenceError (a gap).

@@ -36,11 +36,10 @@ class TransactionStates:
         self.aborted = AbortedIndex()
         self.markers_end = 0
         """The offset after the last marker; 0 if there was none."""
+        # A transaction that starts after and ends before another is omitted, as it makes no difference. That
+        # keeps the entries sorted both by first offset and by marker offset.
         self._unreplicated: deque[_Ended] = deque()
         """The transactions that hold back the last stable offset because their marker is not replicated yet.
-
-        A transaction that lies entirely within another one's offsets makes no difference and is omitted. The
-        entries are therefore sorted both by first offset and by marker offset.
         """
 
     def is_open(self, producer_id: int, producer_epoch: int) -> bool:
