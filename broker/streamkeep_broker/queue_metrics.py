@@ -10,7 +10,7 @@ from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_common.server.metrics import Metrics
 
 MAX_QUEUES = 500
-"""Clients choose queue names, so only this many queues are exported."""
+"""The most queues that get their own Prometheus metrics, since clients can create any number."""
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
 OUTCOMES = ("acknowledged", "retried", "released", "lost", "dead", "expired", "superseded")
 

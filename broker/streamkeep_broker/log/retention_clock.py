@@ -51,11 +51,9 @@ class RetentionClock:
         return self.now_ms() if uptime_s >= min(TRUSTED_AFTER_S, retention_ms / 1000) else 0
 
     def stamp_ms(self) -> int:
-        """Return the timestamp to store with new state, from which that state's age is later measured.
-
-        If the wall clock has just jumped forward, the timestamp uses the new time at once. A timestamp from
-        before the jump would later make the state look older than it is.
-        """
+        """Return the timestamp to store with new state, for measuring that state's age later."""
+        # Unlike retention, this follows a forward jump of the wall clock at once. A timestamp from before the
+        # jump would later make the state look too old.
         self._observe()
         is_behind = self._settled_s - self._wall_s > STEP_S
         return self._time_ms(self._settled_s if is_behind else self._wall_s)

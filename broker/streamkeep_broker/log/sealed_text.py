@@ -24,7 +24,7 @@ def seal(lines: list[str]) -> bytes:
 
 
 def unseal(data: bytes) -> list[str]:
-    """Verify the checksum of a file made by `seal`, and return its lines. Raises BrokenSealError."""
+    """Return the lines of a text file that ends in a checksum. Raises BrokenSealError if it is damaged."""
     if len(data) > MAX_BYTES:
         raise BrokenSealError(f"the file is too large ({len(data)} bytes)")
     start = data.rfind(b"crc32c ")

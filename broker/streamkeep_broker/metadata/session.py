@@ -106,7 +106,7 @@ class Session:
         self._wants_shutdown = False
         self._channel: Channel | None = None
         self._latest: OpenSession | None = None
-        """The latest session, whose connection stays open even after the session has broken."""
+        """The most recently opened session. Its connection is kept even after the session has ended."""
         self._is_proven = False
         self._confirmed_at = clock.monotonic()
         self._in_use_since: float | None = None
@@ -143,8 +143,7 @@ class Session:
     def is_in_doubt(self) -> bool:
         """Whether partition leadership may have moved without this broker knowing.
 
-        This is true as soon as the session breaks or the broker is fenced, because the coordinator may then
-        move leadership at once. It does not wait for the session timeout, as `Session.unconfirmed` does.
+        This is true as soon as the session breaks or the broker is fenced, even before the session timeout.
         """
         return not (self.is_open and self._is_proven) or self.fenced or self.unconfirmed
 

@@ -72,10 +72,8 @@ class MetadataWatch:
         self._task: asyncio.Task[None] | None = None
 
     async def follow(self, address: str, cluster_id: str) -> None:
-        """Follow the cluster's metadata at the coordinator that holds this broker's session.
-
-        Every coordinator has the log, but only the active one is certain to have its latest entries.
-        """
+        """Start replicating the cluster metadata from the active coordinator, which is at `address`."""
+        # A standby coordinator might lack the latest entries.
         if self._task is not None and address == self._address:
             return
         await self.stop()

@@ -43,10 +43,9 @@ class Replica(Protocol):
 
 
 class Cutter:
-    """Applies, in the background, the truncations (cuts) that the cluster metadata orders for mirror topics.
+    """Truncates the logs of mirror topics in the background, when the cluster metadata requires it.
 
-    `on_end` is called with a partition's topic id and number when its cuts have been applied or have failed.
-    The caller then checks `is_due` again.
+    `on_end` is called with the topic id and partition number after each attempt, successful or not.
     """
 
     def __init__(
@@ -122,10 +121,9 @@ class Cutter:
 async def apply_cut(logs: LogManager, log: PartitionLog, cut: MirrorCut) -> None:
     """Truncate a mirror's log to the offset in `cut`, as the cluster metadata requires.
 
-    Call this only while the log has no records from the cut's leader epoch or later. If compaction has
-    removed older records in favour of those being truncated, the whole log is emptied, and the partition is
-    copied from its source cluster again. A cut of kind CUT_RESTART always empties the log. Raises the errors
-    of `LogManager.truncate`.
+    Call this only while the log has no records from the cut's leader epoch or later. The log is emptied
+    instead if it was compacted beyond that offset, or if the cut's kind is CUT_RESTART. Raises the errors of
+    `LogManager.truncate`.
     """
     if log.log_end_offset == cut.offset and (cut.kind != CUT_RESTART or not log.size_bytes):
         return

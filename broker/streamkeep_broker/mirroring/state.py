@@ -34,14 +34,12 @@ class PartitionMirror(NamedTuple):
     cuts: list[MirrorCut]
     promotion: MirrorPromotion | None
     skipped_offsets: range
-    """The offsets that the latest failover to this cluster left without records.
+    """The offsets that were left unused at the latest failover to this cluster.
 
     They lie between the last record that was kept from the source cluster and the first one written here.
     """
     demotion_epoch: int
-    """The leader epoch in which the partition became a mirror after being closed to writes; 0 if it did
-    not.
-    """
+    """The leader epoch in which this formerly writable partition became a mirror, or 0 if it never did."""
 
     @property
     def is_mirror(self) -> bool:
@@ -67,11 +65,9 @@ class PartitionMirror(NamedTuple):
         return copied.end_offset if copied.epoch else min(self.promotion.offset, copied.end_offset)
 
     def read_only(self, epoch_end: Callable[[int], EpochEnd], log_end_offset: int) -> ReadOnly | None:
-        """Return None if the topic is writable, and otherwise what a new leader needs to know to reject
-        writes.
-
-        The result includes the offsets that local producers wrote, whose retries are still acknowledged.
-        """
+        """Return the state that a leader needs to enforce a read-only topic, or None if it is writable."""
+        # The state has the offsets that were produced before the topic became read-only. Retries of those
+        # batches are still acknowledged.
         if self.is_frozen:
             return ReadOnly(self.record, range(log_end_offset))
         if not self.is_mirror:
@@ -82,11 +78,10 @@ class PartitionMirror(NamedTuple):
 
 
 class MirrorIndex:
-    """Looks up the mirroring state of partitions in their topics' metadata.
+    """Looks up the mirroring state of partitions in their topics' metadata."""
 
-    The last topic's state is cached by partition, because a metadata change visits a topic's partitions one
-    after another. Each lookup would otherwise scan the entries of all partitions.
-    """
+    # A metadata change visits a topic's partitions one after another, so the most recently used topic is
+    # indexed by partition. Each lookup would otherwise scan the entries of all partitions.
 
     def __init__(self) -> None:
         self._record: MirrorRecord | None = None
@@ -95,9 +90,7 @@ class MirrorIndex:
         self._branches: dict[int, int] = {}
 
     def find(self, topic: TopicImage, partition: int) -> PartitionMirror | None:
-        """Return the partition's mirroring state, or None if its topic has never been a mirror or
-        read-only.
-        """
+        """Return the partition's mirroring state, or None if mirroring has never affected its topic."""
         record = topic.mirror
         if record is None:
             return None

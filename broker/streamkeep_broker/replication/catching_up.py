@@ -20,7 +20,10 @@ class CatchingUp:
 
     @property
     def is_over(self) -> bool:
-        """Whether every replica that the broker started with has since been in sync or been removed."""
+        """Whether the broker has caught up after starting: all of its replicas have rejoined the ISR.
+
+        Replicas that were added or removed since the start do not count.
+        """
         return self._missing is not None and not self._missing
 
     def begin(self, image: ClusterImage) -> None:

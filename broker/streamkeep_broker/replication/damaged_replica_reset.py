@@ -61,9 +61,8 @@ class DamagedReplicaReset:
         task.add_done_callback(partial(self._ended, key))
 
     async def stop(self) -> None:
-        """Cancel any work in progress to empty a damaged log so that it can be replicated again.
-
-        The broker deals with such a log when it next starts.
+        """Cancel the resets of damaged logs that are in progress. The next broker start deals with those
+        logs.
         """
         for task in list(self._in_progress.values()):
             await cancel_and_wait(task)

@@ -40,9 +40,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 CHECK_INTERVAL_S = 0.5
-"""The interval between checks for lagging replicas. A rejected ISR change is not proposed again until the
-next check, because every acknowledgement from a follower could otherwise trigger it.
-"""
+"""The interval between checks for lagging replicas, and between retries of a rejected ISR change."""
 
 PARTITIONS_PER_TURN = 200
 """The number of partitions checked before yielding to the event loop."""
@@ -104,7 +102,7 @@ class IsrProposer:
         await self._loop.stop()
 
     def due(self, partition: Partition) -> None:
-        """Schedule an ISR change for the partition, unless the coordinator has just rejected one."""
+        """Schedule an ISR change proposal for the partition, unless its last proposal was just rejected."""
         if self._refused_at.get(partition) != partition.partition_epoch:
             self._due[partition] = None
             self._loop.wake()

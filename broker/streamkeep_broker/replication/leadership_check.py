@@ -23,7 +23,9 @@ from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 
 PROBE_WAIT_S = 0.1
-"""How long followers have to confirm this broker's leadership before the coordinators are asked as well."""
+"""How long a leader waits for followers to confirm that it still leads, before also asking the metadata
+quorum.
+"""
 CONFIRM_TIMEOUT_S = 1.5
 """The timeout for confirming leadership.
 

@@ -16,12 +16,10 @@ from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_common.image import ClusterImage, PartitionImage
 from streamkeep_common.tasks import AutoResetEvent
 
+# This normally takes milliseconds. It times out only if no coordinator answers, when waiting longer is
+# useless.
 LEAVE_TIMEOUT_S = 0.5
-"""How long a stopping broker waits for the coordinator to move its leadership.
-
-That normally takes milliseconds, during which this broker keeps serving. The timeout is reached only if no
-coordinator answers, and then waiting longer would not keep writes from stalling.
-"""
+"""How long a stopping broker waits for other brokers to take over the partitions that it leads."""
 
 MOVED_TIMEOUT_S = 0.1
 """How long a stopping broker waits for its partitions' new leaders to appear in its metadata.
@@ -45,7 +43,7 @@ class Coordinator(Protocol):
         ...
 
     async def request_shutdown(self) -> None:
-        """Return once this broker leads no partition that another broker could lead."""
+        """Ask for a controlled shutdown, and wait until other brokers lead every partition that they can."""
         ...
 
 

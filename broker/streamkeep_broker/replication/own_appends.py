@@ -39,15 +39,12 @@ def append_marker(
 ) -> asyncio.Future[int]:
     """Append a commit or abort marker for the producer, which also fences its epochs below `producer_epoch`.
 
-    The future gives the marker's offset once the high watermark has passed it, or fails as a produced batch
-    would.
+    The future gives the marker's offset once it is replicated. It gives -1 if no marker was needed, as for a
+    retry or a read-only topic.
 
-    If the partition has already seen this producer epoch, the request is a retry. Nothing is appended then,
-    because a second marker could end a later transaction. The future gives -1 once the original marker is
-    replicated. It also gives -1 if the marker is not stored because the topic is a mirror or read-only.
-
-    `client_epoch` is given for a Kafka producer whose sequence numbers continue in its next transaction.
+    Pass `client_epoch` for a Kafka producer whose sequence numbers continue in its next transaction.
     """
+    # A retry appends nothing, because a second marker could end a later transaction.
     pending, log, leadership = AwaitedAppend(), partition.log, partition.leadership
     if producer_id < 1 or producer_epoch < 1:
         partition.refuse(pending, InvalidRequestError("a marker's producer id and epoch must be at least 1"))
@@ -67,10 +64,8 @@ def append_marker(
 
 
 def _has_hanging_transaction(partition: Partition, producer_id: int, marker_epoch: int) -> bool:
-    """Return whether the producer has an open transaction from before the one that this marker ends.
-
-    A marker's epoch is one more than its transaction's. An older open transaction never got its own marker,
-    and must not be committed by this one.
-    """
+    """Return whether the producer has an open transaction that is too old to belong to `marker_epoch`."""
+    # A marker's epoch is one more than its transaction's. An older open transaction never got its own marker,
+    # and must not be committed by this one.
     transaction = partition.log.transactions.open.get(producer_id)
     return transaction is not None and transaction.producer_epoch < marker_epoch - 1

@@ -56,7 +56,7 @@ class Reader(Protocol):
 
 
 class Readers:
-    """One partition's readers, in the order in which they were added."""
+    """The fetch subscriptions and internal tasks that are reading one partition, oldest first."""
 
     __slots__ = ("_readers",)
 
@@ -208,8 +208,8 @@ class Partition:
             self._readers.notify_image_changed()
 
     def set_mirror(self, mirror: PartitionMirror) -> None:
-        """Store the partition's new mirroring state. Call `apply` next, because the leader epoch changes with
-        it.
+        """Store the partition's new mirroring state. The caller must then `apply` the partition's
+        metadata.
         """
         if self.mirror is None or self.mirror.record.version != mirror.record.version:
             self.log.compaction_limit = 0  # a cut may have voided the restore point
@@ -222,11 +222,8 @@ class Partition:
         return own is not None and not own.fenced and self._broker_id in image.isr
 
     def lead_if_elected(self) -> None:
-        """Start leading if this replica has been elected and its log is not being truncated.
-
-        A truncation that the previous leader requested must finish first, because it changes the log end
-        offset against which followers are checked.
-        """
+        """Start leading if this replica has been elected and its log is not being truncated."""
+        # A truncation left over from following must finish first, because it changes the log end offset.
         if self._pending_election is not None and not self.is_truncating and not self.log.is_suspended:
             (image, brokers), self._pending_election = self._pending_election, None
             self._lead(image, brokers)
@@ -336,25 +333,20 @@ class Partition:
             leadership.append(batch, payload, pending, is_own=is_own, converted=converted)
 
     def check_clients_may_write(self) -> None:
-        """Raise InternalTopicError for an internal topic, or ReadOnlyTopicError for a mirror of another
-        cluster.
-
-        A partition that clients could write to before it became read-only passes this check, even if it is
-        now a mirror. Its leader rejects new batches later, but still acknowledges retries of those it has
-        stored.
-        """
+        """Raise InternalTopicError or ReadOnlyTopicError if clients have never been able to write here."""
+        # A formerly writable partition passes, even if it is now a mirror. Its leader rejects new batches
+        # later, but still acknowledges retries of those that it has stored.
         if self.is_internal:
             raise InternalTopicError(f"clients cannot write to {self.name}")
         if self.mirror is not None and self.mirror.is_mirror and not self.mirror.demotion_epoch:
             raise read_only_error(self.log.topic, self.mirror.record)
 
     def drops_marker(self, producer_id: int) -> bool:
-        """Return whether this producer's transaction marker must be acknowledged without being stored.
-
-        A mirror stores no local markers, because its log must stay identical to the source cluster's. A
-        frozen (read-only) partition stores only the markers of its open transactions, so that its end offset
-        is final once they have ended.
+        """Return whether to skip writing this producer's transaction marker because the topic is
+        read-only.
         """
+        # A mirror's log must stay identical to the source cluster's. Any other read-only partition stores
+        # only the markers of its open transactions, so that its end offset is final once they have ended.
         mirror = self.mirror
         if mirror is None:
             return False
@@ -392,11 +384,11 @@ class Partition:
             self.check_leads(claimed_epoch)
 
     def check_leads_in(self, leader_epoch: int) -> Leadership:
-        """Return the leader's state if this broker leads the partition in `leader_epoch`, or raise an error.
-
-        Unlike `check_leads`, this checks the epoch before the role. A follower that already knows a newer
-        epoch therefore gets UnknownLeaderEpochError rather than NotLeaderError.
+        """Return the leader's state if this broker leads the partition in `leader_epoch`, or raise an
+        error.
         """
+        # Check the epoch before the role, so that a request with a newer epoch gets UnknownLeaderEpochError
+        # rather than NotLeaderError.
         self._check_epoch(leader_epoch)
         return self.check_leads(0)
 

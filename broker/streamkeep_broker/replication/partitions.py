@@ -1,10 +1,11 @@
 """All replicas that this broker hosts, in the roles that the cluster metadata assigns.
 
-A log is never deleted merely because a metadata snapshot lacks it (NATS #7556 lost live streams that way). It
-is deleted in two cases only. A committed metadata record deletes its topic or moves its replica away. Or, at
-startup, metadata that is current as of the broker's registration lacks the partition or assigns it to other
-brokers.
+A log is deleted only if up-to-date metadata shows that its topic was deleted or its replica was moved.
 """
+
+# That means a committed metadata record, or at startup, metadata that is current as of the broker's
+# registration. A snapshot that merely lacks the partition is not enough (NATS #7556 lost live streams that
+# way).
 
 from __future__ import annotations
 
@@ -61,7 +62,7 @@ class Following(Protocol):
         ...
 
     def leave(self, partition: Partition, newer: LeaderHint | None) -> None:
-        """Stop replicating the partition. `newer`, if given, tells the old leader who has replaced it."""
+        """Stop replicating the partition. If `newer` names a new leader, the old leader is told about it."""
         ...
 
 
@@ -99,7 +100,9 @@ class Partitions:
         self.on_leadership: list[Callable[[Partition], None]] = []
         """Called when this broker begins or ceases to lead a partition, and at each new leader epoch."""
         self._new_directories: set[Key] = set()
-        """The replicas that could not be opened after the coordinator assigned them a new log directory."""
+        """The replicas that still have to be created in a newly assigned log directory, after a failed
+        try.
+        """
         self._more_is_due = False
         self._withheld: dict[Key, None] = {}
         """Elected replicas that must not lead yet because their data is lost; see `ReplicaTrouble`."""
@@ -233,8 +236,7 @@ class Partitions:
     ) -> None:
         """Open a replica's log if necessary, and make the replica leader or follower.
 
-        The log is opened according to the partition metadata in `image`. The role comes from the later
-        metadata in `newest`, or from `image` if `newest` is None.
+        `image` is the metadata for opening the log. If `newest` is given, it decides the role instead.
         """
         if self._replica_reset.is_busy(_key(image)):
             return  # `_rehost` is called when the reset ends
@@ -285,9 +287,7 @@ class Partitions:
     def _assign(self, partition: Partition, image: PartitionImage) -> None:
         """Make the replica a leader or a follower, as the partition's metadata says.
 
-        There are two exceptions. A damaged replica may have to wait, and if other replicas have its data, its
-        log is emptied and replicated again. A mirror topic's replica waits until it has applied the
-        truncations that the metadata requires, for example after a failover.
+        A damaged replica may be emptied first, and a mirror topic's replica may be truncated first.
         """
         hint = leader_hint(self._image, image)
         self._reports.image_changed(partition, image)
@@ -377,10 +377,8 @@ class Partitions:
     # --- damaged replicas ---
 
     def reports_accepted(self) -> None:
-        """Handle the coordinator's acceptance of this broker's reports that some of its replicas lost their
-        data.
-
-        Such a replica may not lead before then. If the metadata still names it as leader, it can now start.
+        """Let replicas that lost their data take up their roles, now that the coordinator knows of the
+        loss.
         """
         withheld, self._withheld = self._withheld, {}
         for key in withheld:

@@ -1,20 +1,14 @@
 """Tracks what is wrong with one replica, and what it must not do as a result. Pure.
 
-A replica is *in trouble* while it has something to report to the coordinator. Usually the report says that
-its data is corrupt or lost. A healthy replica reports too if its partition has no leader and it is neither in
-sync nor eligible: the coordinator needs its log end offset to find the longest remaining log.
-
-What a damaged replica may do depends on the coordinator's response, and on whether the replica is
-*electable*, which means in the ISR or among the eligible leader replicas (ELR):
-
-- A corrupt replica that is electable is reported, and leads or follows as the cluster metadata says.
-- A replica whose files are lost may follow, but does not lead until the coordinator has accepted its report.
-  If it is then the only electable replica, it is no longer in trouble, because no other has more data.
-- A corrupt or lost replica that is not electable neither leads nor follows. Once the coordinator confirms
-  that other replicas have the data, its log is emptied and replicated again.
-
-An empty log must not lead before its loss is reported, because its followers would discard their records.
+A replica with corrupt or lost data reports that to the coordinator. If other replicas have the data, its log
+is emptied and replicated again.
 """
+
+# A corrupt replica that is in the ISR or ELR leads or follows as the metadata says. A replica whose files are
+# lost does not lead until its report is accepted, because its followers would discard their records. If it is
+# then the only electable replica, it counts as healthy. A damaged replica outside the ISR and ELR neither
+# leads nor follows. A healthy replica outside them reports its log end offset if the partition has no leader,
+# so that the coordinator can find the longest log.
 
 from __future__ import annotations
 
@@ -46,7 +40,7 @@ class ReplicaTrouble:
     _is_member: bool = True
     _leads_alone: bool = False
     _reported_in: tuple[int, int] = _NEVER
-    """The coordinator session and the partition epoch of the last report that was accepted."""
+    """The session and partition epoch in which the coordinator last accepted this replica's status report."""
 
     @property
     def is_over(self) -> bool:
@@ -57,20 +51,15 @@ class ReplicaTrouble:
 
     @property
     def must_not_lead(self) -> bool:
-        """Whether the replica must not lead because its log files were lost.
-
-        It must not lead until the coordinator has accepted a report of the loss. If the coordinator answers
-        that other replicas have the data, it must not lead until its log has been reset.
-        """
+        """Whether the replica must not lead because its log files were lost."""
+        # It may lead once the coordinator has accepted the report of the loss, unless the answer was that
+        # other replicas have the data. In that case its log must be reset first.
         return self.damage is Damage.LOST and (self._is_reset_allowed or self._reported_in == _NEVER)
 
     @property
     def must_not_follow(self) -> bool:
-        """Whether the replica must not replicate from the leader until its damaged log has been emptied.
-
-        This applies once it is neither in the ISR nor an eligible leader replica. Replicating could bring it
-        back into the ISR with the damage.
-        """
+        """Whether the replica is damaged and outside the ISR and ELR, and so must not replicate."""
+        # Replicating could bring it back into the ISR with the damage.
         return self.reports_damage and not self._is_member
 
     @property
@@ -99,14 +88,9 @@ class ReplicaTrouble:
         return self.damage is not Damage.NONE and self._reported_in == _NEVER
 
     def is_reported(self, session: int, partition_epoch: int) -> bool:
-        """Return whether the coordinator already has an up-to-date report of this replica's damage or log
-        end.
-
-        A report is normally repeated for each new coordinator session and partition epoch. The repeats stop
-        once the coordinator has allowed a damaged replica to discard its log. They resume if an election
-        needs the replica's log end offset, or has put the replica back into the ISR or the eligible leader
-        replicas.
-        """
+        """Return whether the coordinator has an up-to-date report of this replica's damage or log end."""
+        # A report is repeated for each new session and partition epoch. Once the log may be discarded, that
+        # is needed only for an election, or if the replica is back in the ISR or ELR.
         if self._is_reset_allowed and not self.log_end_is_needed and not self._is_member:
             return True
         return self._reported_in == (session, partition_epoch)
@@ -120,20 +104,13 @@ class ReplicaTrouble:
         self.damage = damage
 
     def repaired(self) -> None:
-        """Mark the replica as undamaged.
-
-        Either its log was emptied to be replicated again, or it lost data but now leads with no better copy
-        left, so that its log defines the partition.
-        """
+        """Mark the replica as undamaged, after its log was reset or accepted as the best remaining copy."""
         self.damage, self._is_reset_allowed = Damage.NONE, False
 
     def image_changed(self, image: PartitionImage, broker_id: int) -> None:
-        """Update the replica's role and its ISR and ELR membership from new partition metadata.
-
-        A damaged replica reports its damage to the coordinator, which may allow it to discard its log.
-        Metadata from before that report can still arrive afterwards, and is not trusted if it names this
-        replica as leader.
-        """
+        """Update the replica's role and its ISR and ELR membership from new partition metadata."""
+        # Delayed metadata from before the replica reported its damage may still name it as the only leader.
+        # That must not clear the damage once the coordinator has allowed the log to be discarded.
         members = (*image.isr, *image.elr)
         is_outdated = self._is_reset_allowed and image.partition_epoch <= self._reported_in[1]
         self.log_end_is_needed = must_report_log_end(image, broker_id)
@@ -157,11 +134,7 @@ class ReplicaTrouble:
             self._forget_loss()
 
     def _forget_loss(self) -> None:
-        """Clear the replica's "data lost" status if the replica leads and no other is in sync or eligible.
-
-        In that case no other replica is known to have more data, so this log defines the partition. The
-        coordinator must already have been told of the loss. A corrupt log keeps its status.
-        """
+        """Stop treating the replica's data as lost if the loss was reported and no better replica exists."""
         if self.damage is Damage.LOST and self._leads_alone and self._reported_in != _NEVER:
             self.repaired()
 

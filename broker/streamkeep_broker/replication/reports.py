@@ -154,12 +154,11 @@ class ReplicaReports:
             await self._loop.pause()
 
     def _describe(self, partition: Partition) -> ReplicaReport:
-        """Build the report that tells the coordinator where the replica's log ends and whether it is damaged.
-
-        A report for a leader election gives the offset of the first corruption as the log end, so that an
-        intact log of the same length wins. A damage report gives the real log end, which shows whether any
-        data is left.
+        """Build the report that tells the coordinator where the replica's log ends and whether it is
+        damaged.
         """
+        # For an election, only the records before the first corruption count. A damage report gives the real
+        # log end, which shows whether any data is left.
         log, reports_damage = partition.log, self._troubles[partition].reports_damage
         defects = () if reports_damage else log.defects
         end_offset = min([log.log_end_offset, *(defect.offset for defect in defects)])

@@ -51,8 +51,8 @@ class Budget:
         return self._overdrawing is stream
 
     def end_overdraft(self, stream: StreamBudget) -> None:
-        """If `stream` was allowed to exceed the limit on in-flight bytes, offer that right to the waiting
-        streams.
+        """End `stream`'s permission to exceed the memory limit, if it has it, so that another stream can get
+        it.
         """
         if self._overdrawing is stream:
             self._overdrawing = None
@@ -82,7 +82,7 @@ class Budget:
 class StreamBudget:
     """One stream's limit on the bytes of unanswered produce requests.
 
-    The last request may exceed the limit.
+    A request is admitted while any room is left, so the total can exceed the limit by one request.
     """
 
     __slots__ = ("_broker", "on_room", "used_bytes")
@@ -104,10 +104,10 @@ class StreamBudget:
     def may_continue(self) -> bool:
         """Return whether the stream may read more of a request that it has partly read.
 
-        If not, `on_room` is called when that changes. Partly read requests could fill the broker's budget and
-        then deadlock. To prevent that, one stream at a time may exceed the budget, until it has released all
-        its bytes.
+        After a False result, `on_room` is called when the stream may try again.
         """
+        # Partly read requests could fill the budget, and then none could finish. One stream at a time may
+        # therefore exceed it, until that stream has released all its bytes.
         if self._broker.used_bytes < self._broker.limit_bytes or self._broker.allow_overdraft(self):
             return True
         self._broker.block(self)
@@ -140,13 +140,11 @@ class StreamBudget:
 
 
 class DelayWindow:
-    """Limits the number of one stream's unanswered batches while replication is falling behind.
+    """Limits the number of one stream's unanswered batches while replication is falling behind."""
 
-    Small batches cost CPU time rather than memory, so a byte limit alone would let a leader get minutes ahead
-    of a slow follower. The limit (the window) shrinks when even the newest batch in a response was answered
-    late, and doubles after any other response. Only the newest batch counts, so that one stuck partition does
-    not slow down the whole stream.
-    """
+    # Small batches cost CPU time rather than memory, so a byte limit alone would let a leader get minutes
+    # ahead of a slow follower. The limit follows the shortest delay in each response, so that one stuck
+    # partition does not slow down the whole stream.
 
     __slots__ = ("batches",)
 
@@ -154,9 +152,8 @@ class DelayWindow:
         self.batches = MAX_WINDOW
 
     def answered(self, least_delay_s: float) -> None:
-        """Adjust the limit on unanswered batches after a produce response.
+        """Adjust the limit on unanswered batches, given the shortest wait of any batch in a produce response.
 
-        `least_delay_s` is how long the newest batch in that response waited. A long wait resets the limit to
-        its minimum, and a short wait doubles it.
+        The limit drops to its minimum if that wait was too long, and otherwise doubles.
         """
         self.batches = MIN_WINDOW if least_delay_s > MAX_DELAY_S else min(2 * self.batches, MAX_WINDOW)

@@ -127,10 +127,10 @@ class FetchStream:
         self._sender = ResponseSender(stream)
         self._session: FetchSession[FetchReader] = FetchSession()
         self._endings: list[FetchedPartition] = []
+        # They wait until this broker confirms that it still leads, because a newer leader may have the
+        # offset.
         self._past_the_end: dict[int, tuple[Partition, int, OffsetOutOfRangeError]] = {}
-        """Offset-out-of-range errors that are delayed until this broker has confirmed its leadership, by
-        subscription id.
-        """
+        """Offset-out-of-range errors that have not been sent yet, by subscription id."""
         self._to_write = AutoResetEvent()
         self._endings_sent = AutoResetEvent()
         self._reading = True
@@ -314,12 +314,11 @@ class FetchStream:
         self._sent_at = self._service.clock.monotonic()
 
     async def _send_endings(self) -> None:
-        """Tell the client, in a separate message, which of its partitions this stream has stopped fetching.
-
-        The reason may include the address of a partition's new leader, which must be rewritten for the
-        client's listener. The message is therefore sent as an object, unlike data responses, which are sent
-        as bytes.
+        """Tell the client, in a separate message, which of its partitions this stream has stopped
+        fetching.
         """
+        # Send an object rather than bytes, so that a new leader's address in it can be rewritten for the
+        # client's listener.
         endings, self._endings, self._is_slow = self._endings, [], False
         await self._sender.send(FetchResponse(partitions=endings))
         self._endings_sent.set()

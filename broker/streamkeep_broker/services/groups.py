@@ -1,7 +1,7 @@
 """GroupService: the RPCs for member sessions, offsets and group administration.
 
-They are a thin layer over the group coordinator (`GroupHost`). A response waits until the state that it
-reflects is replicated, and this broker is confirmed to still coordinate the group.
+They are a thin layer over the group coordinator (`GroupHost`). Before responding, the broker waits for
+replication and confirms that it still coordinates the group.
 """
 
 from __future__ import annotations

@@ -106,10 +106,9 @@ class Hosts:
     def image_changed(self, image: ClusterImage) -> None:
         """Pass new metadata to this broker's group coordinator and transaction coordinator.
 
-        Call this after the broker's partitions have applied the metadata. Each of the two starts only once
-        the cluster's feature level supports it. Before then, a topic with the name of its internal topic is
-        an ordinary user topic.
+        Call this after the broker's partitions have applied the metadata.
         """
+        # Below the required feature level, a topic with an internal topic's name is an ordinary user topic.
         self._peers.image_changed(image)
         self.groups.image_changed(image)
         if image.feature_level >= TRANSACTIONS_FEATURE_LEVEL:

@@ -95,11 +95,9 @@ class LagMonitor:
 
 
 def _request(partitions: Sequence[Partition]) -> ListOffsetsRequest:
-    """Build a ListOffsets request for the start and end offsets of the partitions.
-
-    The isolation level is left unset. Leaders then return an end offset that excludes any transaction markers
-    at the end of the log, so those do not count as lag.
-    """
+    """Build a ListOffsets request for the start and end offsets of the partitions."""
+    # Without an isolation level, Streamkeep's leaders leave trailing transaction markers out of the end
+    # offset, so that those do not count as lag.
     return ListOffsetsRequest(
         partitions=[
             ListOffsetsPartition(topic_id=topic_id, partition=number, position=position)

@@ -12,11 +12,9 @@ from streamkeep_proto.v1.broker_pb2 import BrokerLoad, DescribeLoadRequest
 SAMPLES = 100
 """The number of load samples from which overload is judged. They cover ten seconds."""
 
+# No samples are taken during a stall, so a sample is weighted by the number of intervals that it covers.
 MAX_WEIGHT = 10
-"""The most copies of one event loop lag measurement that are added to the load statistics.
-
-A measurement is added once for each sampling interval that it covers, because a stalled loop takes none.
-"""
+"""The greatest weight of one event loop lag sample in the load statistics."""
 
 LATE_S = 0.1
 """An event loop lag of this much or more counts as a sign of overload."""

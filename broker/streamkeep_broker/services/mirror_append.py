@@ -1,10 +1,11 @@
-"""The MirrorAppend stream, through which a mirror link stores another cluster's batches at their offsets.
+"""The MirrorAppend stream, which stores batches from another cluster at their original offsets.
 
 A *link* is the process that copies topics between clusters. It subscribes to a partition, and then sends its
-batches in messages called *pushes*. A partition has at most one subscription, which lasts for at most one
-leader epoch. Every change of a topic's mirror state raises the leader epoch, so nothing from a link is stored
-after the topic has become writable.
+batches in messages called *pushes*.
 """
+
+# A partition has at most one subscription, which ends with the leader epoch. Making a mirror writable raises
+# the leader epoch, which fences the link.
 
 from __future__ import annotations
 
@@ -53,19 +54,16 @@ from streamkeep_proto.v1.mirroring_pb2 import (
 TURN_S = 0.005
 """How long a stream validates and appends frames before it lets other tasks run."""
 
+# The gap is filled with empty batches, which take 3 MiB at this limit.
 MAX_SKIP = 1 << 32
-"""The most offsets by which one message may advance a mirror's log without supplying records for them.
-
-A mirror keeps its source's offsets, so it must skip those that have no records to copy. A log cannot have
-gaps, so empty batches fill them, and this many offsets take 3 MiB.
-"""
+"""The largest gap in the source cluster's offsets that one message may ask a mirror to skip."""
 
 MirrorServerStream = ServerStream[MirrorAppendRequest, MirrorAppendResponse]
 
 
 @dataclass(eq=False, slots=True)
 class Subscription:
-    """A mirror link's exclusive right to append to one partition during one leader epoch."""
+    """A mirroring process's registration as the only writer of a partition, for one leader epoch."""
 
     id: int
     stream: MirrorStream
@@ -74,7 +72,7 @@ class Subscription:
 
 
 class MirrorAppendService(StreamService):
-    """Serves the streams on which mirror links append batches from another cluster, and tracks their lag."""
+    """Appends the batches that are mirrored from another cluster, and tracks each partition's mirror lag."""
 
     def __init__(
         self, *, partitions: Partitions, budget: Budget, clock: Clock, access: AccessControl
@@ -88,12 +86,10 @@ class MirrorAppendService(StreamService):
         """For each mirror partition, the one session through which a mirror link may currently write to
         it.
         """
+        # Minus infinity while unknown, so that the lag metric does not look small.
         self.restorable_at_s: dict[Partition, float] = {}
-        """For each mirror partition that this broker leads, the monotonic time of its latest restore point.
-
-        A restore point is a consistent state of the source cluster to which a failover can return. The value
-        is minus infinity until the process that copies the partition reports it, so that an unknown lag does
-        not look like a small one.
+        """For each mirror partition led here, the monotonic time of the newest state that a failover can
+        restore.
         """
         partitions.on_leadership.append(self._leadership_changed)
 
@@ -183,9 +179,7 @@ class MirrorStream:
             self._queue(MirrorResult(subscription=subscription.id, error=to_proto(error)))
 
     def answer(self, pending: PendingResult) -> None:
-        """Queue the result of a mirror link's subscription request or append, once it is replicated or has
-        failed.
-        """
+        """Queue the response to a finished request from the process that mirrors another cluster."""
         if not self._is_open:
             return
         subscription = pending.subscription
@@ -290,7 +284,7 @@ class MirrorStream:
         if (earlier := self._service.writers.get(partition)) is not None:
             replaced = ProducerFencedError(
                 f"a newer subscription now appends to {partition.name}",
-                advice="Another process has taken over the partition.",
+                advice="Another process has taken over mirroring the partition.",
             )
             earlier.stream.end(earlier, replaced)
         subscription = Subscription(start.subscription, self, partition, leadership)
@@ -383,11 +377,9 @@ def _store(subscription: Subscription, push: MirrorPush, frames: bytes, *, now_m
 
 
 def _check_may_abort(partition: Partition, push: MirrorPush) -> None:
-    """Raise InvalidRequestError unless a mirror's abort markers fit into the offsets that `push` skips.
-
-    Any other offset may be needed for a record of the source cluster. The check does not apply during a
-    failover, after which nothing more is copied.
-    """
+    """Raise InvalidRequestError if there are too few unused offsets to abort a mirror's open transactions."""
+    # Each abort marker needs an offset that `push` skips, because any other may belong to a source record.
+    # This does not matter during a failover, after which nothing more is copied.
     assert partition.mirror is not None
     log = partition.log
     markers = len(log.transactions.open)
@@ -395,5 +387,5 @@ def _check_may_abort(partition: Partition, push: MirrorPush) -> None:
     if partition.mirror.record.state != TOPIC_PROMOTING and not fits:
         raise InvalidRequestError(
             f"cannot abort the open transactions of mirror {log.name}: their {markers} abort markers "
-            "need one offset each, but skip_to_offset leaves fewer unused"
+            "need one offset each, but skip_to_offset leaves fewer unused offsets than that"
         )

@@ -46,11 +46,9 @@ from streamkeep_proto.v1.broker_pb2 import (
 _NO_RECORD = -1
 LISTED_AT_ONCE = 20
 
+# Long enough for an unresponsive follower to drop out of the ISR, so that the request still succeeds.
 DEFAULT_DELETE_WAIT_MS = 4_000
-"""How long DeleteRecords waits for the in-sync replicas by default.
-
-It is longer than a silent follower stays in the ISR.
-"""
+"""How long DeleteRecords waits for the in-sync replicas by default."""
 
 MAX_DELETE_WAIT_MS = 60_000
 
@@ -68,10 +66,10 @@ class OffsetsService:
     async def list_offsets(self, request: ListOffsetsRequest, _call: CallInfo) -> ListOffsetsResponse:
         """Return one offset for each requested partition, in request order.
 
-        The broker confirms that it is still the leader, so the offsets cover everything that was acknowledged
-        before the call. It skips this check for the log start offset: a stale value can only be too low, and
-        cannot make a consumer skip records.
+        The offsets cover everything that was acknowledged before the call.
         """
+        # That requires confirming leadership. The log start offset is exempt, because a stale one is only too
+        # low, and cannot make a consumer skip records.
         _check_size(len(request.partitions))
         response = ListOffsetsResponse(leadership_unconfirmed=self._is_in_doubt(), linearizable=True)
         answered: list[tuple[ListedOffset, Partition, int]] = []

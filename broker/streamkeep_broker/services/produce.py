@@ -42,27 +42,18 @@ from streamkeep_proto.v1.broker_pb2 import (
 
 TURN_S = 0.01
 """The time that all produce streams together may spend appending before they yield to other tasks."""
+# The pause holds up its own stream and other streams' slow appends. Sending responses takes several event
+# loop iterations. The largest allowed compressed batch takes about 200 ms to append.
 LONG_S = 0.05
-"""After an append that took at least this long, its stream pauses for as long as the append took. Other
-streams' slow appends wait too.
-
-A batch that decompresses to the limit takes about 200 ms. The pause lets acknowledgements go out, which needs
-several event loop iterations.
-"""
+"""An append that takes this long is followed by an equally long pause, so that responses can be sent."""
+# Consistently quick producers bypass the queue for slow appends. The limit is low because a hundred of them
+# may each append in the same event loop iteration.
 QUICK_S = 0.002
-"""The time within which a compressed or large batch must be appended to count as quick.
-
-A producer whose appends are consistently quick does not queue behind other producers' slow ones. The limit is
-low because a hundred producers may each append a batch in the same event loop iteration.
-"""
+"""The longest that appending a compressed or large batch may take to count as quick."""
 QUICK_APPENDS = 10
-"""How many appends in a row must take less than `QUICK_S` for a produce stream to count as fast.
-
-A fast stream's compressed or large batches do not queue behind those of other streams. One slower append
-resets the count.
-"""
+"""After this many quick appends in a row, a produce stream bypasses the shared queue for slow appends."""
 MANY_RECORDS = 20_000
-"""A batch with more records than this may be slow to validate, like any compressed batch."""
+"""A batch with more records than this is scheduled as a potentially slow append."""
 STUCK_S = 1.0
 """How long the broker stops reading a producer's requests if too many of its batches are unanswered.
 
@@ -127,16 +118,15 @@ class ProduceService(StreamService):
         await self.serve(ProduceStream(self, stream))
 
     def open_window(self) -> ProduceWindow:
-        """Return a limit on the unanswered batches of a new client."""
+        """Create the flow control window that limits a new client's unanswered batches."""
         return ProduceWindow(self)
 
     async def in_turn(self, append: Callable[[], T], *, queues: bool) -> tuple[T, float]:
-        """Call `append`, and return its result and its duration in seconds.
+        """Call `append` without starving other tasks, and return its result and its duration in seconds.
 
-        All produce streams share one time slice per event loop iteration, and this waits if the slice is used
-        up. Set `queues` for an append that may be slow. Such appends run one at a time, with a pause after
-        each slow one.
+        Pass `queues=True` if the append may be slow. Such appends run one at a time.
         """
+        # All produce streams share one time slice per event loop iteration.
         if not queues:
             return await self._carry_out(append)
         async with self._slow_appends:
@@ -208,10 +198,9 @@ class ProduceWindow:
     def answered(self, oldest_s: float, newest_s: float) -> None:
         """Record a produce response's latency, and use it to adjust how many batches may be unanswered.
 
-        `oldest_s` and `newest_s` are the arrival times of the first and last batch that the response answers.
-        The adjustment ignores the time of two log flushes, because that much is normal and does not indicate
-        overload.
+        `oldest_s` and `newest_s` are the arrival times of the first and last batch in the response.
         """
+        # Waiting for up to two log flushes is normal, so that time does not count as overload.
         service, now_s = self._service, self._service.clock.monotonic()
         service.observer.answered(now_s - oldest_s)
         self._limit.answered(now_s - newest_s - 2 * service.flush_delay_s())
@@ -347,7 +336,7 @@ class ProduceStream:
         self._budget.charge(pending.charge)
         try:
             if not item.HasField("batch"):
-                raise InvalidRequestError("a produce request names a partition without a batch")
+                raise InvalidRequestError("a produce request has no batch for one of its partitions")
             if self._permits is not None:
                 transactional_id = request.transactional_id if batch.attributes & TRANSACTIONAL else ""
                 self._permits.check(pending.topic_id, batch.producer_id, transactional_id)
@@ -382,7 +371,7 @@ class ProduceStream:
         return not self._reading or self._service.closing is not None
 
     def _take_answers(self) -> tuple[ProduceResponse, int]:
-        """Build a produce response from the ready results, and return it with the bytes that it frees.
+        """Return a produce response with the ready results, and the request bytes that it answers.
 
         If no results are ready, the response is empty and serves as a heartbeat.
         """

@@ -54,5 +54,5 @@ def _alter(queues: Queues, request: AlterQueueRequest) -> int:
         case "discard":
             return queues.redrive(request.queue, request.discard, discards=True)
         case _:
-            raise InvalidRequestError("the request has no change that this broker version supports")
+            raise InvalidRequestError("the request has no queue operation that this broker version supports")
     return 0

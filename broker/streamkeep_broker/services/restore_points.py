@@ -73,10 +73,9 @@ T = TypeVar("T")
 
 
 class RestorePointsService:
-    """Takes restore points: snapshots of log end offsets and group offsets that split no committed
-    transaction.
+    """Takes restore points, which are snapshots of log end offsets and group offsets across the cluster.
 
-    It also serves the calls that other brokers make to take theirs.
+    A restore point includes each committed transaction either completely or not at all.
     """
 
     def __init__(
@@ -130,7 +129,7 @@ class RestorePointsService:
         await self._update_metadata()
         if _partition_counts(self._peers.image, request) != _partition_counts(image, request):
             raise RestorePointUnavailableError(
-                "partitions were added while the restore point was being taken"
+                "partitions were added while the restore point was being taken; try again"
             )
         return point
 
@@ -156,8 +155,9 @@ class RestorePointsService:
     async def read_group_positions(
         self, request: TakeRestorePointRequest, _call: CallInfo
     ) -> ReadGroupPositionsResponse:
-        """Return the offsets in the requested topics of this broker's groups whose names match
-        `request.groups`.
+        """Return the committed offsets of the groups that this broker coordinates.
+
+        Only the groups and topics that `request` selects are included.
         """
         matcher, topic_ids = _group_matcher(request.groups), set(request.topic_ids)
         shards = self._groups.all_shards()
@@ -191,9 +191,7 @@ class RestorePointsService:
 
 
 class _Attempt:
-    """One attempt to take a consistent snapshot of offsets (a restore point) from the leaders listed in
-    `image`.
-    """
+    """One attempt to take a consistent snapshot of log end offsets and group offsets across the cluster."""
 
     def __init__(
         self, peers: Peers, image: ClusterImage, request: TakeRestorePointRequest, clock: Clock
@@ -205,11 +203,10 @@ class _Attempt:
         self._topics = _requested_topics(image, request.topic_ids)
 
     async def run(self, hold_ms: int) -> RestorePoint:
-        """Return a consistent snapshot (restore point) of the requested topics' log offsets and group
-        offsets.
+        """Return a consistent snapshot of the requested topics' log offsets and group offsets.
 
-        Transaction commits are paused for up to `hold_ms` while the offsets are read. Raises
-        RestorePointUnavailableError if a transaction committed before the reads had finished.
+        Transaction commits are paused meanwhile, for at most `hold_ms`. Raises RestorePointUnavailableError
+        if the pause ran out and a transaction committed.
         """
         starts, stable = await _all(
             [self._list(EARLIEST, READ_COMMITTED), self._list(LATEST, READ_COMMITTED)]
@@ -273,7 +270,9 @@ class _Attempt:
     async def _list(
         self, position: OffsetPosition.ValueType, isolation: IsolationLevel.ValueType
     ) -> dict[Partition, ListedOffset]:
-        """Ask the leaders for one offset of every partition in the restore point."""
+        """Call ListOffsets for all partitions of the requested topics, and return the results by
+        partition.
+        """
         calls = (
             self._peers.call(
                 leader, methods.LIST_OFFSETS, ListOffsetsRequest(partitions=led, isolation=isolation)
@@ -351,7 +350,7 @@ def _requested_topics(image: ClusterImage, topic_ids: Sequence[bytes]) -> list[T
 
 
 def _partition_counts(image: ClusterImage, request: TakeRestorePointRequest) -> list[int]:
-    """Return the partition count of each topic that a restore point depends on, or 0 for a missing topic."""
+    """Return the partition counts of the internal topics and the requested ones; 0 for a missing topic."""
     topics = [image.topic(OFFSETS_TOPIC), image.topic(TRANSACTIONS_TOPIC)]
     topics += map(image.topics.get, request.topic_ids)
     return [0 if each is None else len(each.partitions) for each in topics]

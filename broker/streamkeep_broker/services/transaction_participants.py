@@ -67,7 +67,9 @@ class ParticipantsService:
         if request.producer_id < 1 or request.marker_epoch < 1:
             raise InvalidRequestError("a marker's producer id and epoch must be at least 1")
         if len(participants) > MAX_TRANSACTION_PARTITIONS + MAX_TRANSACTION_GROUPS:
-            raise InvalidRequestError(f"too many transaction participants: {len(participants)}")
+            raise InvalidRequestError(
+                f"too many transaction participants: {len(participants)} partitions and groups"
+            )
         errors = await asyncio.gather(*(self._write_marker(each, request) for each in participants))
         return WriteMarkersResponse(
             error=next((to_proto(error) for error in errors if error is not None), None),

@@ -73,8 +73,7 @@ class _HeldBatch(NamedTuple):
 class TransactionalWrites:
     """Appends the transactional batches of one produce stream.
 
-    A batch is delayed until the transaction coordinator has added its partition to the transaction. Its
-    append is then run through `in_turn`, which yields to other tasks if the append was slow.
+    A batch is delayed until the transaction coordinator has added its partition to the transaction.
     """
 
     def __init__(
@@ -116,9 +115,8 @@ class TransactionalWrites:
         self._held[key].append(_HeldBatch(batch, partition.leader_epoch, pending))
 
     def close(self) -> None:
-        """Drop the batches that wait for their partition to join a transaction.
-
-        Their producer will send them again.
+        """Drop the batches that are still waiting for the transaction coordinator. The producer resends
+        them.
         """
         for task in self._tasks:
             task.cancel()
@@ -164,7 +162,7 @@ def _check_first_write(transaction: _Transaction, partition: Partition, leader_e
 
 
 async def abort_overtaken(partitions: Partitions, hosts: TransactionHosts, clock: Clock) -> None:
-    """Until cancelled, abort open transactions whose first records are below the log start."""
+    """Periodically abort open transactions that have lost records to retention or DeleteRecords."""
     while True:
         await clock.sleep(OVERTAKEN_CHECK_S)
         overtaken = [

@@ -54,7 +54,7 @@ class OpenStream(Protocol):
         ...
 
     def wake(self) -> None:
-        """Wake the stream to recheck the ACLs and whether the broker is closing."""
+        """Make the stream check again whether it must end, after an ACL change or at broker shutdown."""
         ...
 
 

@@ -11,11 +11,9 @@ from streamkeep_common.seams import Clock
 
 MIN_INTERVAL_S = 0.5
 """The shortest time from the start of one pause of transaction commits to the start of the next."""
+# Beyond this number the oldest is forgotten, because a caller that has crashed never releases its pause.
 MAX_UNRELEASED = 100
-"""The most ids from `CommitHold.acquire` that are kept while they wait to be passed to `release`.
-
-Beyond this number the oldest is dropped, because a caller that has crashed never releases its id.
-"""
+"""The most requests to pause transaction commits that are remembered until their callers release them."""
 
 T = TypeVar("T")
 
@@ -67,8 +65,8 @@ class CommitHold(Generic[T]):
     def release(self, hold_id: int) -> T | None:
         """End one caller's pause of transaction commits. Commits resume once no caller needs the pause.
 
-        `hold_id` comes from `acquire`. If no transaction has committed since that call, the result is the
-        second value that it returned. Otherwise, or if the id is unknown, the result is None.
+        Returns the value that `acquire` returned along with `hold_id`. Returns None if the id is unknown, or
+        if the pause expired and a transaction committed.
         """
         self._holders.discard(hold_id)
         if not self._holders:
@@ -84,8 +82,5 @@ class CommitHold(Generic[T]):
                 await self._released.wait()
 
     def commit_decided(self) -> None:
-        """Record that a transaction has committed.
-
-        Every caller that paused commits before now learns from `release` that its pause did not hold.
-        """
+        """Record that a transaction has committed, which invalidates any expired pause not yet released."""
         self._valid.clear()

@@ -292,7 +292,7 @@ class TransactionHost(Host[TransactionShard]):
     async def release_commits(self, hold_id: int) -> None:
         """End the pause of transaction commits that `hold_commits` began.
 
-        Raises StreamkeepError if a transaction may have been committed since the pause began.
+        Raises StreamkeepError if commits may have resumed early, after a timeout or a leader change.
         """
         shards = self._hold.release(hold_id)
         if shards is None:

@@ -110,18 +110,19 @@ class HostCalls:
             raise_if_error(response.error)
 
     async def abort_overtaken(self, producer_id: int, producer_epoch: int, partition_name: str) -> None:
-        """Abort a producer's open transaction because its first records in a partition were deleted.
-
-        The partition knows only the producer id, not the transactional id. The request therefore goes to each
-        broker that coordinates transactions, until one of them aborts the transaction.
+        """Abort an open transaction that can no longer commit in full, because some of its records were
+        deleted.
         """
+        # The partition knows only the producer id, not the transactional id, so try each transaction
+        # coordinator.
         request = AbortTransactionRequest(
             producer_id=producer_id, producer_epoch=producer_epoch, reason=ABORTED_BY_RETENTION
         )
         for host in sorted({each.leader for each in self._topic().partitions if each.leader}):
             if (await self._peers.call(host, ABORT_TRANSACTION, request)).aborted:
                 _logger.warning(
-                    "the transaction of producer %d is aborted: its first records in %s were deleted",
+                    "the transaction of producer %d is aborted: its first records in %s were deleted, "
+                    "so it can no longer commit in full",
                     producer_id,
                     partition_name,
                 )

@@ -1,14 +1,13 @@
 """The state transitions of a transactional id for the requests of Kafka's producers. Pure.
 
-The state of a transactional id is a TransactionRecord. Streamkeep stores every transaction under a new
-producer epoch, the *stored epoch*, which is in that state's `ticket` field. A producer that uses Kafka's
-transaction protocol v1 instead sends one epoch for many transactions. The state therefore also has this
-*client epoch*, which is the last epoch that the producer was given. In protocol v2 (KIP-890), the producer
-gets a new epoch after every transaction, so the two are equal.
-
-A request is *current* if it has the state's producer id and client epoch. It is *previous* if it has the pair
-that was current before, which happens after a lost response or a timeout. Any other request is fenced.
+Streamkeep stores every transaction under a new producer epoch, the *stored epoch*. A producer on Kafka's
+transaction protocol v1 keeps one *client epoch* for many transactions. In protocol v2 (KIP-890), the two are
+equal.
 """
+
+# The stored epoch is in `TransactionRecord.ticket`. A request is *current* if it has the state's producer id
+# and client epoch. It is *previous* if it has the pair that was current before, which happens after a lost
+# response or a timeout. Any other request is fenced.
 
 from __future__ import annotations
 

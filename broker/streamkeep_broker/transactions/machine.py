@@ -74,8 +74,9 @@ class Context(NamedTuple):
     """
 
     now_ms: int
+    # Required when `needs_producer_id` is true.
     unused_producer_id: int = 0
-    """A new producer id. It is required when `needs_producer_id` is true."""
+    """A fresh producer id, for a state transition that has to assign one."""
 
 
 class ProducerEpoch(NamedTuple):
@@ -109,10 +110,9 @@ def client_identity(record: TransactionRecord) -> ProducerEpoch | None:
 
 
 def issue_client_epoch(record: TransactionRecord, *, previous: ProducerEpoch | None) -> TransactionRecord:
-    """Return a copy of a transactional id's state in which the Kafka client's epoch is the latest epoch.
+    """Return a copy of a transactional id's state that gives the Kafka client the newest producer epoch.
 
-    `previous` is the producer id and epoch that the client used until now. A retried request with that pair
-    is still told the new pair, but cannot write.
+    `previous` is the client's old producer id and epoch, which is kept to recognize retries.
     """
     issued = copy(record)
     issued.kafka.CopyFrom(KafkaProducer(client_epoch=record.ticket.producer_epoch))
@@ -166,7 +166,7 @@ def add(
             raise aborted
         raise ProducerFencedError(
             f"epoch {request.producer_epoch} of producer {request.producer_id} is not the current "
-            f"transaction of '{request.transactional_id}'"
+            f"transaction of '{request.transactional_id}'; each transaction has its own epoch"
         )
     return add_participants(request.participants, record, context)
 

@@ -19,7 +19,7 @@ def unpack(message: Participants) -> list[Participant]:
 
 
 def pack(participants: Iterable[Participant]) -> Participants:
-    """Return the participants as a message, without duplicates."""
+    """Encode a transaction's partitions and consumer groups as a protobuf message, without duplicates."""
     topics: dict[bytes, list[int]] = {}
     groups = []
     for each in dict.fromkeys(participants):

@@ -277,7 +277,7 @@ def _find_duplicate(
         oldest = _after(batches[0].last_sequence)
     if oldest != NO_SEQUENCE and _is_behind(last_sequence, oldest):
         raise DuplicateSequenceError(
-            f"{sent}, which were stored before the last {len(batches)} batches; they are duplicates "
+            f"{sent}, which are older than its last {len(batches)} batches; they are duplicates "
             "and need not be sent again"
         )
     raise OutOfOrderSequenceError(f"{sent}, but {_after(batches[-1].last_sequence)} was expected")

@@ -60,7 +60,9 @@ def read_checkpoints(disk: Disk, directory: Path) -> dict[str, Checkpoint]:
 def _parse(line: str) -> tuple[str, Checkpoint]:
     name, *numbers = line.split(" ")
     if len(numbers) != 3 or not all(map(_is_offset, numbers)):
-        raise BrokenSealError(f"the line {line[:1000]!r} is not a name and three numbers")
+        raise BrokenSealError(
+            f"the line {line[:1000]!r} is not a name and three numbers, as the checkpoint file requires"
+        )
     start, flushed, high = map(int, numbers)
     return name, Checkpoint(start, flushed, high)
 

@@ -47,11 +47,10 @@ class Findings:
 
 
 class LogScan:
-    """One recovery scan of a log's segments, up to the end or to an incomplete write left by a crash.
+    """One recovery scan of a log's segments, up to the end or to an incomplete write left by a crash."""
 
-    All offsets below `floor` were durable. `same_boot` means that the machine has not rebooted since the log
-    was written.
-    """
+    # Offsets below `floor` were durable, so damage there is corruption rather than an incomplete write.
+    # `same_boot` means that the machine has not rebooted since the log was written.
 
     def __init__(
         self,
@@ -131,10 +130,9 @@ class LogScan:
         return True
 
     def _joins(self, before: Segment, base_offset: int) -> bool:
-        """Return whether recovery should go on from segment `before` to the next segment, at `base_offset`.
+        """Return False if a crash lost the end of the segment `before`, so that the log must end there.
 
-        The result is False only if a crash lost the end of `before`, so that the log ends there. Any other
-        gap or overlap between the two segments is recorded as corruption, and the result is True.
+        Any other gap or overlap with the next segment, at `base_offset`, is recorded as corruption.
         """
         offset = before.next_offset
         if offset == base_offset:

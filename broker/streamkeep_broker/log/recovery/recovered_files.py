@@ -59,7 +59,8 @@ class RecoveredFiles:
         return offset_path(self.directory, base_offset, LOG_SUFFIX)
 
     def unread_segment(self, number: int) -> Segment:
-        """Build a Segment from its file name and size, assuming that it ends where the next one begins."""
+        """Return the log's segment at index `number`, without reading its file."""
+        # The segment is assumed to end where the next one begins.
         base_offset = self.bases[number]
         path = self.path_of(base_offset)
         next_offset = self.bases[number + 1] if number + 1 < len(self.bases) else base_offset

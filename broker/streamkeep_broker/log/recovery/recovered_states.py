@@ -67,11 +67,10 @@ class SnapshotChain:
         return states
 
     def _aborted_up_to(self, end_offset: int, bases: Sequence[int]) -> AbortedIndex:
-        """Load the list of aborted transactions from the producer snapshot of an earlier segment.
+        """Load the transactions that were aborted below `end_offset` from an earlier producer snapshot.
 
-        `bases` are the segments' base offsets. The snapshot used is the first at or after `end_offset`, and
-        its last aborted transaction must end just below `end_offset`. Raises BrokenSnapshotError if that
-        snapshot is missing or damaged.
+        `bases` are the segments' base offsets. Raises BrokenSnapshotError if the snapshot is missing or
+        damaged.
         """
         offset = bases[min(bisect_left(bases, end_offset), len(bases) - 1)]
         if offset < self._broken_at:

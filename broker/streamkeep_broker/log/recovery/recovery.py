@@ -45,13 +45,12 @@ class RecoveredLog:
     names_unsynced: bool
     """Whether the directory's entries may not be durable yet."""
     closed_offset: int = -1
-    """The log end offset at which a clean shutdown saved the indexes and producer state, or -1 if it did
-    not.
-    """
+    """The log end offset at the last shutdown, or -1 unless that saved the indexes and producer state."""
     compacted: Extent = NEVER
     cut_epoch: int | None = None
-    """The leader epoch of the latest truncation (cut) that this log has applied as a mirror. It is 0 if there
-    has been none, and None if the log was never a mirror.
+    """For a mirror topic, the leader epoch of the last truncation that the cluster metadata required.
+
+    It is 0 if there has been none, and None if the topic was never a mirror.
     """
     defects: list[Defect] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -265,9 +264,8 @@ class _Recovery:
         self.truncate_fully(log_start_offset)
 
     def _check_nothing_lost(self) -> None:
-        """Report corruption if flushed records are missing at the end, so that their offsets
-        are not reused.
-        """
+        """Mark the log as corrupt if flushed records are missing from its end."""
+        # Otherwise new records would silently reuse the offsets of the missing ones.
         last = self._segments[-1]
         if self._findings.defects:
             return

@@ -108,7 +108,10 @@ class FileCache:
                 self._close_unused(len(self._open_files) - self._capacity, unsynced=unsynced)
 
     def _close_unused(self, count: int, *, unsynced: bool) -> None:
-        """Close up to `count` unused descriptors, oldest first, of files with or without unsynced writes."""
+        """Close up to `count` unused file descriptors, oldest first.
+
+        If `unsynced` is true, only files with unsynced writes are closed. Otherwise only synced files are.
+        """
         unused = (each for each in self._open_files if not each.users)
         matching = (each for each in unused if (each.synced_version != each.version) == unsynced)
         for file in list(islice(matching, count)):
@@ -217,7 +220,7 @@ class CachedFile:
             self._cache.release(self)
 
     def mark_synced(self, version: int) -> None:
-        """Record that a sync of the whole file system has made the file's first `version` writes durable."""
+        """Record that a file system sync has made this file durable up to the write numbered `version`."""
         self._cache.mark_synced(self, version)
 
     def close(self) -> None:

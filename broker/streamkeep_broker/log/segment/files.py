@@ -98,11 +98,8 @@ def offset_of(name: str, suffix: str) -> int | None:
 
 
 def read_beside(disk: Disk, path: Path) -> bytes:
-    """Read an index, snapshot or epoch file. Raises UnreadableFileError or OSError.
-
-    Its contents can be rebuilt from the segments, so a bad sector counts as a damaged file rather than a
-    failed disk.
-    """
+    """Read an index, snapshot or epoch file. Raises UnreadableFileError or OSError."""
+    # These files can be rebuilt from the segments, so a bad sector does not count as a failed disk.
     try:
         if disk.file_size(path) > MAX_BESIDE_BYTES:
             raise UnreadableFileError(f"the file is longer than {MAX_BESIDE_BYTES} bytes")

@@ -49,7 +49,7 @@ def decode_index(magic: bytes, typecodes: str, data: bytes, segment_bytes: int) 
     if checksum != _checksum(entries, covered, body):
         raise BrokenIndexError("the index file does not match its checksum")
     if covered != segment_bytes:
-        raise BrokenIndexError(f"it covers {covered} bytes of a segment that has {segment_bytes}")
+        raise BrokenIndexError(f"the index covers {covered} bytes of a segment that has {segment_bytes}")
     start = 0
     for column in columns:
         end = start + entries * column.itemsize

@@ -52,7 +52,7 @@ class OffsetIndex:
         return self._entry(bisect_right(self._offsets, offset - self.base_offset) - 1)
 
     def floor_within(self, position: int, offset: int) -> FrameStart:
-        """Return the last indexed frame that starts at or below both `position` and `offset`."""
+        """Return the last index entry whose position is at most `position` and offset is at most `offset`."""
         by_position = bisect_right(self._positions, position)
         by_offset = bisect_right(self._offsets, offset - self.base_offset)
         return self._entry(min(by_position, by_offset) - 1)

@@ -1,9 +1,8 @@
-"""Evicts follower data from the page cache, because it is not read while the leader is alive.
+"""Evicts follower replicas' data from the page cache, to leave room for partitions that this broker leads."""
 
-With three replicas, two thirds of a broker's writes are follower copies. Evicting them leaves more cache for
-the partitions that the broker leads. It also lets new writes reuse recently freed pages. That matters in
-virtual machines that allocate memory on first use, where a fresh page costs three times as much as the write.
-"""
+# With three replicas, two thirds of a broker's writes are follower copies, which nobody reads. Eviction also
+# lets new writes reuse freed pages. In virtual machines that allocate memory on first use, touching a fresh
+# page takes three times as long as the write itself.
 
 from __future__ import annotations
 
@@ -20,15 +19,13 @@ Consumers read these bytes first if the follower becomes the leader.
 """
 
 _STEP_BYTES = MIB
+# Each MiB slows the flush by 0.1 ms, and a former leader may have its whole active segment cached.
 _MOST_BYTES = 8 * MIB
-"""The most bytes evicted from the page cache per flush, because each MiB slows the flush by 0.1 ms.
-
-The limit matters when a leader becomes a follower, because its whole active segment may then be cached.
-"""
+"""The most bytes of a follower's data that one flush evicts from the page cache."""
 
 
 class Unread(NamedTuple):
-    """A byte range of a file that is not expected to be read on this broker."""
+    """A byte range of a follower's segment file, which no consumer reads and so need not stay cached."""
 
     file: DiskFile
     start: int

@@ -1,10 +1,10 @@
 """Reads and writes a segment's index files, whose names also show whether the segment is fully flushed.
 
-A rolled segment is *sealed* once all of it is known to be on disk, by renaming `.index.open` to `.index`. No
-later data counts as durable until that rename is durable (see `segments`). After a power failure, an unsealed
-segment may therefore have lost its tail, in which case nothing after it was acknowledged. A sealed segment
-was complete, so any damage in it is corruption.
+Once a rolled segment is completely on disk, it is *sealed* by renaming `.index.open` to `.index`. A power
+failure can cut short an unsealed segment, but damage in a sealed one is corruption.
 """
+
+# Later segments count as flushed only once the rename is durable; see the `segments` module.
 
 from __future__ import annotations
 

@@ -35,10 +35,9 @@ class SegmentIndex:
     def __init__(self, offsets: OffsetIndex, times: TimeIndex) -> None:
         self.offsets = offsets
         self.times = times
+        # A batch's timestamp here is the greatest of its records' timestamps.
         self.first_timestamp_ms = NO_TIMESTAMP
-        """The max timestamp of the segment's first non-empty batch; -1 if there is none or it was not
-        loaded.
-        """
+        """The timestamp of the segment's first non-empty batch, or -1 if unknown."""
         self.largest_timestamp_ms, self.largest_timestamp_offset = times.last
         self._unindexed_bytes = 0
 
@@ -70,7 +69,7 @@ class SegmentIndex:
     def mark(self, base_offset: int, position: int) -> None:
         """Add offset and time index entries for the batch at this offset and byte position.
 
-        Call this before `SegmentIndex.note`, which updates the segment's greatest timestamp from that batch.
+        Call this before `note` for the same batch, because a time index entry covers only earlier batches.
         """
         self.offsets.add(base_offset, position)
         self.times.add(self.largest_timestamp_ms, self.largest_timestamp_offset)

@@ -66,10 +66,9 @@ class RemovedSegment(NamedTuple):
     deleted by path, because a new segment may have the same names.
     """
     is_replaced: Callable[[], bool]
-    """Returns whether this segment's files can safely be deleted from disk.
+    """Returns whether the next segment and its producer snapshot are durable.
 
-    Recovery needs them to rebuild producer state until the next segment and its producer snapshot are
-    durable.
+    Until then, recovery needs this segment's files, so they must not be deleted.
     """
 
 
@@ -121,10 +120,7 @@ class Segments:
         """
         self.names_unsynced = names_unsynced
         self._was_committed = not names_unsynced
-        """Whether the log has been flushed at least once, so that its first segment's file survives a crash.
-
-        A flush is called a commit here. A log whose file names are already synced starts out as flushed.
-        """
+        """Whether the log's first segment file is known to exist on disk, as it does after any flush."""
         self._begun_commits = self._ended_commits = 0
         self._unsealed: list[Segment] = []
         self._sealable: Segment | None = None
@@ -143,13 +139,10 @@ class Segments:
     def must_roll(
         self, settings: TopicSettings, *, frame_bytes: int, timestamp_ms: int, last_offset_delta: int
     ) -> bool:
-        """Return whether the next batch needs a new segment, because of size, age or the index's offset
-        range.
-
-        Until the previous segment is completely flushed, the roll is postponed up to twice the segment size,
-        so that a crash can tear at most one segment. In a new log it is postponed until the first flush, so
-        that a crash cannot leave the second segment without the first.
-        """
+        """Return whether the next batch needs a new segment, because of size, age or offset range."""
+        # While the previous segment is not fully flushed, the active one may grow to twice the segment size,
+        # so that a crash can tear at most one segment. A new log does not roll before its first flush, so
+        # that a crash cannot leave the second segment without the first.
         active = self.active
         size = active.size + frame_bytes
         if size == frame_bytes:
@@ -326,13 +319,11 @@ class Segments:
         return bool(self._unsealed or self.unsynced)
 
     def begin_commit(self, flushed_end_offset: int, *, is_read: bool) -> FlushTarget:
-        """Start a flush (called a commit here), and return the files to sync and the offset that becomes
-        durable.
+        """Start a flush, and return the files to sync and the offset that will then be durable.
 
-        If the previous flush completed a rolled segment, this method also writes the mark that says so on
-        disk. If `is_read` is false, nobody reads this replica, so its data may be evicted from the page
-        cache.
+        If `is_read` is false, the flushed data may be evicted from the page cache.
         """
+        # If the previous flush finished a rolled segment, first record on disk that the segment is complete.
         if self._sealable is not None and self._sealable in self._unsealed:
             seal(self._disk, self._sealable)
             self._unsealed.remove(self._sealable)

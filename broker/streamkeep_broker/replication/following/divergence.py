@@ -51,8 +51,8 @@ class TruncateFully(NamedTuple):
 def after_divergence(log: FollowerLog, answer: EpochEndOffset) -> TruncateTo | TruncateFully:
     """Return how the follower must truncate its log, given the leader's report that the logs diverge.
 
-    The follower then subscribes again, and may have to truncate further. Raises UnknownServerError if the
-    leader's `answer` does not actually show a divergence.
+    One truncation may not be enough: the leader checks again when replication resumes. Raises
+    UnknownServerError if `answer` shows no divergence.
     """
     if not _diverges(log, answer):
         raise UnknownServerError(
@@ -72,11 +72,11 @@ def after_divergence(log: FollowerLog, answer: EpochEndOffset) -> TruncateTo | T
 
 
 def after_restart(log: FollowerLog, offset: int) -> TruncateFully:
-    """Return the instruction to empty the follower's log and restart it at `offset`, as the leader asked.
+    """Turn the leader's request to restart the follower's log at `offset` into a full truncation.
 
-    The leader asks for this when it no longer has the records that the follower needs next. Raises
-    UnknownServerError if the log is already empty at that offset, since the reset would repeat forever.
+    Raises UnknownServerError if the offset is negative or the log is already empty at that offset.
     """
+    # The leader asks for this when it no longer has the records that the follower needs next.
     is_done = not log.last_epoch and log.log_start_offset == log.log_end_offset == offset
     if offset < 0 or is_done:
         raise UnknownServerError(f"the leader requested an invalid or repeated log reset to offset {offset}")

@@ -59,11 +59,9 @@ The leader sends only a limited amount of unacknowledged data, so waiting for a 
 replication. The value is larger than one batch, so that a single batch is reported only after its flush.
 """
 
+# The leader may have advanced the log start offset, which lets the follower delete segments.
 ASKED_WHILE_FULL = 10
-"""While the disk is full, a follower contacts its leader on only one retry in this many.
-
-It still does so because the leader's deletions may free space on this broker.
-"""
+"""A follower with a full disk contacts its leader once per this many retries."""
 
 
 Then = Callable[[StreamkeepError | None], None]
@@ -80,7 +78,7 @@ class Observer(Protocol):
         ...
 
     def cut(self) -> None:
-        """Count a log that was truncated after diverging from the leader's."""
+        """Record in the metrics that a follower truncated its log because it diverged from the leader's."""
         ...
 
     def push_was_corrupt(self) -> None:
@@ -113,7 +111,7 @@ class LogTruncator:
         return self._logs.get(*self._log.key) is not self._log
 
     def begin(self, cut: TruncateTo | TruncateFully, then: Then) -> None:
-        """Start truncating the log, and call `then` when that is done, with the error or with None.
+        """Start truncating the log in the background. `then` is called with the error, or None on success.
 
         After an error the log is still consistent, unless its disk has failed permanently.
         """
@@ -171,9 +169,7 @@ class FollowingReplica:
         self._timer: asyncio.TimerHandle | None = None
         self._unacknowledged_bytes = 0
         self._probe = 0
-        """The latest number that the leader sent to check that it is still followed. Acknowledgements echo
-        it.
-        """
+        """The id of the leader's latest leadership check, which this follower echoes in acknowledgements."""
         self._disk_waits = 0
         self._last_error_type: type[StreamkeepError] | None = None
         """The type of the last error, so that it is logged only once until a write succeeds."""

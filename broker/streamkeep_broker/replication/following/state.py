@@ -112,7 +112,7 @@ class FollowState:
         self.is_damaged = False
         """Whether the phase is BROKEN because the local log is corrupt."""
         self.waits_for_disk = False
-        """Whether the phase is BROKEN because of the local disk, which must be checked before a retry."""
+        """Whether replication stopped because of a local disk error, so that a retry must check the disk."""
         self._refused = Backoff(REFUSED, rng)
         self._disk = Backoff(DISK, rng)
 
@@ -193,7 +193,7 @@ class FollowState:
     # --- results and errors ---
 
     def cut(self) -> Join | None:
-        """Record that the log has been truncated, and return the instruction to subscribe again.
+        """Record that the truncation has finished, and return the action that resumes replication.
 
         Returns None if the replica has stopped following in the meantime.
         """

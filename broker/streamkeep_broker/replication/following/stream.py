@@ -60,7 +60,10 @@ class Subscriber(Protocol):
     """A follower replica, as its replication stream sees it."""
 
     def start(self, subscription: int) -> FollowStart | None:
-        """Return the subscription request, or None if the partition cannot subscribe now."""
+        """Return the request that starts replicating this partition, or None if it cannot start now.
+
+        `subscription` is the id that the request will have on the stream.
+        """
         ...
 
     def take(self, push: ReplicaPush) -> None:
@@ -106,12 +109,10 @@ class FollowerStream:
         self._waiting: dict[Subscriber, None] = {}
         self._subscribed: dict[int, Subscriber] = {}
         self._moved: dict[Subscriber, None] = {}
+        # The next heartbeat acknowledges them even without a flush. The leader limits the unacknowledged data
+        # on a stream, so one hung disk would otherwise stall all of the stream's partitions.
         self._unflushed: dict[Subscriber, None] = {}
-        """The replicas that have appended records, but have not yet flushed or acknowledged them.
-
-        The next heartbeat acknowledges the append even without a flush. The leader limits the unacknowledged
-        data on a stream, so one hung disk would otherwise stall all of the stream's partitions.
-        """
+        """The replicas with appended records that they have not yet acknowledged to the leader."""
         self._stops: list[FollowStop] = []
         self._last_subscription = 0
         self._to_write = AutoResetEvent()
@@ -154,10 +155,8 @@ class FollowerStream:
         self._to_write.set()
 
     def wrote(self, subscriber: Subscriber) -> None:
-        """Record that the replica has appended records that it has not flushed yet.
-
-        If the flush is slow, the replica reports its log end offset with the next heartbeat.
-        """
+        """Record that the replica has appended records that it has not flushed yet."""
+        # The append is acknowledged after the flush or with the next heartbeat, whichever comes first.
         self._unflushed[subscriber] = None
 
     async def stop(self) -> None:
@@ -297,10 +296,9 @@ class FollowerStream:
 
 
 class Silence:
-    """A watchdog that detects when a replication stream has received nothing for `SILENCE_S` seconds.
+    """A watchdog that detects when a replication stream has received nothing for `SILENCE_S` seconds."""
 
-    It then describes the timeout in `reason`. It uses one timer per stream rather than one per message.
-    """
+    # `reason` is empty until then. There is one timer per stream rather than one per message.
 
     def __init__(self, clock: Clock) -> None:
         self.reason = ""

@@ -52,7 +52,7 @@ class Deletions:
             pending.done(None)
 
     def fail(self, error: StreamkeepError) -> None:
-        """Fail all pending DeleteRecords requests with `error`. Their records may or may not stay deleted."""
+        """Fail all pending DeleteRecords requests with `error`. The deletions may still take effect."""
         waiting, self._waiting = self._waiting, {}
         for pending in waiting:
             pending.done(error)

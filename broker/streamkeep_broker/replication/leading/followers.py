@@ -44,9 +44,7 @@ class Subscription(Protocol):
         ...
 
     def moved(self) -> None:
-        """Called when the follower must be sent a new high watermark, log start offset or
-        leadership probe.
-        """
+        """Called when there is news for the follower other than records, such as a new high watermark."""
         ...
 
     def ended(self, error: StreamkeepError) -> None:
@@ -158,7 +156,10 @@ class Followers:
         return self._progress[subscription.follower_id]
 
     def remove(self, subscription: Subscription) -> None:
-        """Remove the subscription if it is the follower's newest, keeping the follower's progress."""
+        """Forget a follower's replication subscription, unless a newer one has replaced it.
+
+        The follower's recorded offsets are kept.
+        """
         if self._subscriptions.get(subscription.follower_id) is subscription:
             del self._subscriptions[subscription.follower_id]
 
@@ -191,7 +192,7 @@ class Followers:
                     )
 
     def has_copied_all(self, follower_id: int) -> bool:
-        """Return whether the follower is known to have copied every tombstone that compaction has dropped.
+        """Return whether the follower is known not to have missed a tombstone that compaction removed.
 
         That is known only for a follower that has subscribed in this leader epoch.
         """

@@ -24,9 +24,9 @@ class Candidate(NamedTuple):
     broker_id: int
     live: bool
     """Whether its broker is registered and unfenced in the leader's image."""
+    # The coordinator rejects an ISR change as a whole, so one ineligible replica would block other changes.
     has_good_directory: bool
-    """Whether its log directory is online and neither stalled nor full. The coordinator rejects a proposal
-    as a whole, so including an ineligible replica would block other ISR changes."""
+    """Whether the replica's log directory is online, and neither stalled nor full."""
     follows: bool
     """Whether the follower has asked this leader for the partition's records since its broker last
     registered.
@@ -54,8 +54,9 @@ class IsrRules(NamedTuple):
     """The conditions that a follower must meet to join or stay in the ISR."""
 
     leader_end: int
+    # The greater of the high watermark and the leader epoch's start offset.
     joining_end: int
-    """The offset required to join: the greater of the high watermark and the leader epoch's start offset."""
+    """The offset that a follower must reach to join the ISR."""
     now_s: float
     replica_lag_s: float
     log_start_offset: int = 0
@@ -64,23 +65,18 @@ class IsrRules(NamedTuple):
     """The number of in-sync replicas that a write needs."""
 
     def pace_s(self, in_sync: Iterable[Candidate]) -> float:
-        """Return the last time at which enough replicas to satisfy min ISR, counting the leader, were caught
-        up.
-
-        A slow follower's lag is this time minus the time at which it was last caught up itself. Using the
-        present instead would remove all followers from the ISR when all of them are slow.
-        """
+        """Return the last time at which at least min ISR replicas, including the leader, were caught up."""
+        # Lag is measured against this time, so that followers stay in the ISR when all of them are slow.
         times_s = [self.now_s, *sorted((each.caught_up_s for each in in_sync if each.live), reverse=True)]
         return times_s[min(self.required, len(times_s)) - 1]
 
     def may_stay(self, candidate: Candidate, pace_s: float) -> bool:
-        """Return whether a follower may stay in the ISR: it is live, and has the whole log or a small enough
-        lag.
+        """Return whether a follower may stay in the ISR: it is live, and does not lag too much.
 
-        `pace_s` is the last time at which enough replicas to satisfy min ISR were caught up. A follower that
-        is making progress is compared with that time instead of the present. It thus stays when all followers
-        are equally slow, in which case removing it would not speed up writes, and might stop them.
+        If the follower is making progress, its lag is measured at the time `pace_s` rather than now.
         """
+        # This keeps followers in the ISR when all are equally slow. Removing them would not speed up writes,
+        # and could take the ISR below its minimum size.
         if not candidate.live:
             return False
         if candidate.acknowledged_end is not None and candidate.acknowledged_end >= self.leader_end:
@@ -98,9 +94,7 @@ class IsrRules(NamedTuple):
         return candidate.is_fit and has_start and end is not None and end >= self.joining_end
 
     def is_near(self, candidate: Candidate) -> bool:
-        """Return whether a healthy follower cannot join the ISR yet, but was caught up within `NEAR_S`
-        seconds.
-        """
+        """Return whether a healthy follower is slightly too far behind to join the ISR."""
         trails = candidate.is_fit and not self.may_join(candidate)
         return trails and self.now_s - candidate.seen_caught_up_s <= NEAR_S
 
@@ -108,15 +102,14 @@ class IsrRules(NamedTuple):
 class IsrChanges:
     """A partition's committed ISR and the leader's proposals to change it.
 
-    The high watermark also waits for the replicas in `additions`, from just before they are proposed. It
-    stops waiting when the partition epoch rises or the proposal is rejected. If the outcome of a proposal is
-    unknown, the leader keeps waiting for its additions and keeps proposing, if necessary the unchanged ISR.
-    The first accepted proposal raises the partition epoch, after which no earlier one can take effect.
-
-    A follower that always trails by a few milliseconds never reaches the high watermark while producers write
-    continuously. The high watermark is therefore paused briefly from time to time (`begin_hold`), so that
-    such a follower can reach it and join the ISR.
+    The high watermark waits for a replica from the moment that it is proposed for the ISR.
     """
+
+    # Proposed replicas are in `additions` until the partition epoch rises or the proposal is rejected. If the
+    # outcome is unknown, the leader keeps proposing, if necessary the unchanged ISR: the first accepted
+    # proposal raises the partition epoch, after which no earlier one can take effect. Under continuous
+    # writes, a follower that trails slightly never reaches the high watermark. `begin_hold` pauses the high
+    # watermark briefly so that such a follower can join the ISR.
 
     def __init__(self, leader_id: int, committed: Sequence[int], partition_epoch: int) -> None:
         self._leader_id = leader_id
@@ -134,9 +127,8 @@ class IsrChanges:
         return self.additions + self._held_for
 
     def commit(self, committed: Sequence[int], partition_epoch: int) -> None:
-        """Adopt the committed ISR from the metadata.
-
-        Once the partition epoch has risen, no older proposal can succeed.
+        """Adopt the committed ISR from the metadata. A higher partition epoch discards any pending
+        proposal.
         """
         assert partition_epoch >= self.partition_epoch, "partition epochs never go back"
         self.committed = tuple(committed)
@@ -178,11 +170,8 @@ class IsrChanges:
             self._held_since_s = rules.now_s
 
     def end_hold(self, now_s: float) -> bool:
-        """Resume the high watermark if it has been held back long enough, and return whether it was resumed.
-
-        The leader holds it back briefly so that a follower that is nearly caught up can reach it and join the
-        ISR.
-        """
+        """End the high watermark's pause if it has lasted long enough, and return whether it was ended."""
+        # The pause lets a follower that is nearly caught up reach the high watermark and join the ISR.
         is_over = bool(self._held_for) and now_s - self._held_since_s >= HOLD_S
         if is_over:
             self._held_for = ()

@@ -94,10 +94,9 @@ class Leadership:
     ) -> None:
         self.leader_epoch = image.leader_epoch
         self.epoch_start_offset = log.log_end_offset
+        # Retries of batches that were produced before the topic became read-only are still acknowledged.
         self.read_only: ReadOnly | None = None
-        """None if the topic accepts writes. Otherwise, the offsets of the batches that local producers wrote
-        earlier, whose retries are still acknowledged.
-        """
+        """The state for rejecting writes while the topic is read-only, or None if it is writable."""
         self._image = image
         self._log = log
         self._logs = logs
@@ -252,7 +251,7 @@ class Leadership:
             self._logs.request_flush(log)
 
     def wait_for_log_end(self, pending: PendingAppend) -> None:
-        """Complete `pending` once the whole log is replicated, or fail it if that cannot happen now."""
+        """Complete `pending` once the whole log is replicated. It fails at once if writes are failing now."""
         self.wait(pending, self._log.log_end_offset)
         if self._failure is not None:
             self._waiters.fail(self._failure)
@@ -456,10 +455,10 @@ class Leadership:
     # --- confirming the leadership ---
 
     def probe(self) -> asyncio.Future[None] | None:
-        """Ask the followers to confirm that none of them has replaced this leader.
+        """Ask the followers to confirm that this broker is still their leader.
 
-        Returns a future that completes once every replica that could have been elected has answered; cancel
-        it to give up. Returns None if one of those replicas is not subscribed or does not support probes.
+        Returns a future that completes once all electable followers have confirmed, or None if one of them
+        cannot be asked. Cancel the future to give up.
         """
         rivals = self._possible_successors()
         if not rivals <= {each.follower_id for each in self._followers if each.answers_probes}:
@@ -474,8 +473,8 @@ class Leadership:
 
     @property
     def has_followers_without_probes(self) -> bool:
-        """Whether any follower runs an older version that does not echo leadership probes, as in a rolling
-        upgrade.
+        """Whether any follower runs a version too old to answer requests to confirm this broker's
+        leadership.
         """
         return not all(each.answers_probes for each in self._followers)
 

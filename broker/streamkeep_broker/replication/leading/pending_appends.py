@@ -72,9 +72,9 @@ class PendingAppends:
     def fail(self, error: StreamkeepError) -> None:
         """Fail all pending batches with `error`. Batches that were already rejected keep their own error.
 
-        The exception is DuplicateSequenceError, which is replaced. Clients treat it as a success, but the
-        original batch may not have been replicated.
+        A DuplicateSequenceError is overwritten too, because clients would treat it as a success.
         """
+        # The original of a duplicate batch may not have been replicated.
         while self._queue:
             pending = self._queue.popleft()
             if pending.error is None or isinstance(pending.error, DuplicateSequenceError):

@@ -15,13 +15,11 @@ is enough to measure a lag of a few seconds to within 50 ms.
 
 
 class FollowerProgress:
-    """The leader's record of one follower's acknowledged offsets, and of when it was last caught up.
+    """The leader's record of one follower's acknowledged offsets, and of when it was last caught up."""
 
-    `caught_up_s` is Kafka's lastCaughtUpTime: the last time at which the leader had no more records than the
-    follower has now. A new follower starts with the time at which it subscribed, so that it gets the full lag
-    allowance. `seen_caught_up_s` is the same time without that head start. `advanced_s` is when the
-    acknowledged offset last rose.
-    """
+    # `caught_up_s` is Kafka's lastCaughtUpTime. It starts at the time of subscribing, so that a new follower
+    # gets the full lag allowance. `seen_caught_up_s` counts only times at which the follower really was
+    # caught up. `advanced_s` is when the acknowledged offset last rose.
 
     __slots__ = (
         "_marks",
@@ -83,8 +81,7 @@ class FollowerProgress:
         self._marks = [(leader_end, now_s)]
 
     def acknowledge(self, log_end_offset: int, flushed_end_offset: int, log_start_offset: int = 0) -> None:
-        """Record the follower's offsets. They only rise within a subscription, so late acknowledgements
-        are harmless."""
+        """Record the offsets that the follower has acknowledged, ignoring any that are lower than before."""
         self.log_start_offset = max(self.log_start_offset, log_start_offset)
         self.log_end_offset = max(self.log_end_offset, log_end_offset)
         self.flushed_end_offset = max(self.flushed_end_offset, flushed_end_offset)

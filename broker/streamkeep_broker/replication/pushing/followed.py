@@ -1,6 +1,6 @@
-"""Validates a follower's subscription request and connects the subscription to its partition.
+"""Checks a follower's request to replicate a partition, and sets up the leader's side of the replication.
 
-Nothing is sent from here. A rejection, or an instruction to truncate first, is returned as a `FollowEnd`.
+A rejection, or an instruction to truncate first, is returned for the caller to send.
 """
 
 from __future__ import annotations
@@ -27,11 +27,9 @@ from streamkeep_common.records.compacted import rest_of_frame
 from streamkeep_common.records.frame import unpack_header
 from streamkeep_proto.v1.replication_pb2 import EpochEndOffset, FollowEnd, FollowerHello, FollowStart
 
+# A follower that is about to join the ISR is not moved, because the high watermark waits for it.
 FAR_BEHIND_BYTES = 16 * MIB
-"""The lag above which a follower's partition moves to a separate, rate-limited stream for catching up.
-
-It does not move while the high watermark waits for that follower.
-"""
+"""The lag above which a follower outside the ISR is moved to a separate, rate-limited stream."""
 
 CAUGHT_UP_BYTES = MIB
 """A follower that lags by less than this moves from the catch-up stream to the live stream.
@@ -131,12 +129,9 @@ class FollowedPartition:
         self._stream.end(self._id, FollowEnd(error=to_proto(error)))
 
     def replaced(self) -> None:
-        """Stop sending this partition on this stream, because the follower has requested it again.
-
-        The follower is also sent an error. Normally it has moved on and ignores that. But the other request
-        may have been a delayed one from a broken stream, and then the error makes the follower request the
-        partition once more.
-        """
+        """Stop sending this partition on this stream, because the follower has requested it again."""
+        # The follower normally ignores this error. If the new request was really a delayed one from a broken
+        # stream, the error makes the follower subscribe once more.
         self.ended(UnavailableError(f"{self.partition.name}: the follower has started a newer subscription"))
 
 
@@ -210,11 +205,8 @@ async def read_from(followed: FollowedPartition, next_offset: int, *, max_bytes:
 
 
 async def _readable_offset(log: PartitionLog, next_offset: int) -> int:
-    """Return the offset at which to read the batch that a follower needs next.
-
-    This is normally `next_offset`. If the log starts in the middle of that batch, the result is the log start
-    offset, because a read below it would be out of range.
-    """
+    """Return `next_offset`, or the log start offset if that lies inside the batch at `next_offset`."""
+    # The follower needs that whole batch, but a read below the log start offset would be out of range.
     start_offset = log.log_start_offset
     if next_offset < start_offset and await _first_frame_at(log, start_offset) == next_offset:
         return start_offset

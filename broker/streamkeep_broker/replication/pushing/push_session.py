@@ -1,13 +1,12 @@
 """Decides which partition a leader sends next on a replication stream. Pure.
 
-The stream has a flow control window, which bounds the bytes that the follower has not yet acknowledged. A
-batch that crosses the limit is sent whole. A partition is ready when it has unsent records, has not used up
-its share of the window, and is not throttled.
-
-Replicas that the high watermark waits for go first and are not throttled. Among the rest, the one with the
-least lag goes next, so that as many as possible rejoin the ISR soon. A partition's priority rises while it
-waits, so that none starves.
+Partitions for which the follower is in the ISR, or about to join it, go first and are not throttled. Among
+the rest, the one with the least lag goes next.
 """
+
+# A partition's priority rises while it waits, so that none starves. A flow control window bounds the stream's
+# unacknowledged bytes, though a batch that crosses the limit is sent whole. A partition is ready when it has
+# unsent records, has not used up its share of the window, and is not throttled.
 
 from __future__ import annotations
 
@@ -32,10 +31,7 @@ UNFLUSHED_BYTES = 8 * MIB
 than its disk can write would have ever longer flushes, stalling the partitions that share the disk."""
 
 AWAITED_TURNS = 4
-"""Of every this many log reads for a follower, one goes to a partition in which it is outside the ISR.
-
-The other reads go first to the partitions whose high watermark awaits the follower.
-"""
+"""One in this many log reads is reserved for out-of-sync replicas, so that they are not starved."""
 
 STUCK_S = 0.5
 """How long a follower may acknowledge nothing for a partition before that partition counts as stuck.
@@ -55,9 +51,7 @@ CHUNKS_PER_S = 4
 evenly, and the follower's disk stays available for other partitions' flushes."""
 
 LATE_S = 0.02
-"""A rate-limited stream that has fallen behind its rate may catch up by at most this many seconds' worth of
-data.
-"""
+"""The most unused time that a rate-limited stream may make up for by sending a burst."""
 
 
 class Source(Protocol):
@@ -73,7 +67,7 @@ class Source(Protocol):
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the high watermark waits for this follower, in which case it is not throttled."""
+        """Whether the follower is in the ISR or about to join it. Such a follower is not throttled."""
         ...
 
     def bytes_after(self, offset: int) -> int:
@@ -122,13 +116,9 @@ class PushSubscription(StreamSubscription, Generic[S]):
         self.share_bytes = share_bytes
         self.unacknowledged_bytes = 0
         self.behind_bytes = source.bytes_after(next_offset)
+        # Capped at the size of the flow control window.
         self.written_bytes = 0
-        """The bytes that producers have written and that have not yet been offset by bytes sent to the
-        follower.
-
-        This many bytes may be sent without counting against the catch-up rate limit. The value is capped at
-        the size of the flow control window.
-        """
+        """How many bytes may be sent outside the catch-up rate limit, to keep up with newly produced data."""
         self.pushed: deque[_InFlight] = deque()
         self.logged: deque[_InFlight] = deque()
         """The chunks of data that the follower has appended to its log, but has not yet reported as
@@ -150,11 +140,9 @@ class PushSubscription(StreamSubscription, Generic[S]):
 
     @property
     def chunk_bytes(self) -> int:
-        """The number of bytes to read from the log for the next message to the follower.
-
-        A catch-up rate limit lowers this number. It is raised again, up to `CHUNK_BYTES`, to match what
-        producers have appended meanwhile, because the follower would otherwise never catch up.
-        """
+        """The number of bytes to read from the log for the next message to the follower."""
+        # A rate limit makes reads smaller, but they must keep up with producers, or the follower never
+        # catches up.
         paced_bytes = min(self._most_bytes, _chunk_bytes(self.source.rate_bytes))
         return max(paced_bytes, min(self.written_bytes, CHUNK_BYTES))
 
@@ -189,11 +177,8 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
 
     @property
     def _others_may_go(self) -> bool:
-        """Whether data may be sent now for the replicas that are outside the ISR and not about to join it.
-
-        They are subject to the rate limit, and must leave part of the flow control window free for the
-        in-sync replicas.
-        """
+        """Whether the rate limit and flow control allow sending data for out-of-sync replicas now."""
+        # Part of the flow control window is reserved for replicas that are in the ISR or about to join it.
         has_room = self._unacknowledged_bytes < self._window_bytes - self._share_bytes
         return has_room and not self._all_throttled
 
@@ -321,7 +306,7 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
         return min(ends_s) - now_s if ends_s else None
 
     def _throttle(self, subscription: PushSubscription[S], size_bytes: int, now_s: float) -> None:
-        """Count sent bytes against the rate limits, unless the high watermark waits for this follower."""
+        """Count sent bytes against the rate limits. Replicas in the ISR or about to join it are exempt."""
         source = subscription.source
         if self._rate_bytes >= 0:
             gained_bytes = 0 if source.is_awaited else self._gain(subscription, size_bytes)
@@ -335,12 +320,12 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
         heappush(self._throttled, (subscription.throttled_until_s, self._throttle_count, subscription))
 
     def _gain(self, subscription: PushSubscription[S], size_bytes: int) -> int:
-        """Return how many of the `size_bytes` just sent count against the catch-up rate limit.
+        """Return by how many bytes sending `size_bytes` reduced the follower's lag.
 
-        Only bytes that reduce the follower's lag count. Each byte that producers append therefore earns one
-        byte that may be sent for free. Saved-up free bytes are capped at the size of the flow control window,
-        to prevent a long burst.
+        Only those bytes count against the catch-up rate limit.
         """
+        # Bytes that merely keep up with producers are exempt. The unused exemption is capped at the size of
+        # the flow control window, to prevent a long burst.
         behind_bytes = subscription.source.bytes_after(subscription.next_offset)
         written_bytes = max(0, behind_bytes + size_bytes - subscription.behind_bytes)
         subscription.behind_bytes = behind_bytes

@@ -32,11 +32,9 @@ class Begin(NamedTuple):
 
 
 class BeginIfFrame(NamedTuple):
-    """The leader's decision on where to start replicating to an empty follower whose log end offset is within
-    the leader's log.
+    """The decision to start an empty follower at its own log end offset, if a batch begins there.
 
-    Replication starts at the follower's log end offset if one of the leader's batches (frames) begins there,
-    and otherwise at the leader's log start offset.
+    If no batch in the leader's log does, replication starts at the leader's log start offset.
     """
 
 

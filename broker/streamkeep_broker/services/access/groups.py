@@ -55,9 +55,10 @@ def group_rules(members: Members) -> Rules:
 def visible_page(resource_type: str, items: str, name: str) -> Guard:
     """Return an access check that removes unauthorized items from a paged listing.
 
-    A caller with the describe permission on the cluster sees everything, as in Kafka's ListGroups. A page
-    with no visible item is skipped, because a client needs the last item of a page to request the next page.
+    A caller that may describe the cluster sees everything, as in Kafka's ListGroups.
     """
+    # Pages with no visible item are skipped. Clients continue after a page's last item, so they could not get
+    # past an empty page.
 
     async def guard(caller: Caller, request: Any, proceed: Proceed) -> Any:
         while True:

@@ -23,8 +23,8 @@ class Members:
         self._sessions: dict[_CheckedSession, asyncio.Timeout] = {}
 
     def check(self, caller: Caller, name: str, member_id: str, instance_id: str = "") -> Refusal:
-        """Return an error unless the caller may read the group, and the given member belongs to its
-        principal.
+        """Return an error unless the caller may read the group and is the principal that joined as this
+        member.
 
         Knowing a member id proves nothing, because DescribeGroups reveals member ids.
         """
@@ -65,7 +65,7 @@ class Members:
 class _CheckedSession:
     """A group member's stream that checks the ACLs for each request.
 
-    Commits are checked too, because a member can keep a partition that it may no longer read.
+    Commits are checked too, because a member's read permission can be revoked while it owns a partition.
     """
 
     def __init__(
@@ -107,11 +107,9 @@ class _CheckedSession:
         await self._stream.send(message)
 
     def check(self) -> Refusal:
-        """Return an error unless the caller may read the group and every topic that it subscribes to.
-
-        Topics that do not exist are checked too. If an unauthorized topic were treated as missing, the member
-        would wait for it without seeing any error.
-        """
+        """Return an error unless the caller may read the group and every topic that it subscribes to."""
+        # Topics that do not exist are checked too, so that the member gets an error instead of waiting for a
+        # topic that it may not read.
         if not self._group:
             return None
         refusals = (self._caller.check(READ, TOPIC, name) for name in (*self._topics, *self._queue_topics))

@@ -104,7 +104,7 @@ def _each_partition(
 
 
 _CHECKED_BY_STREAM = Rule(whole_call(lambda _caller, _stream: None))
-"""The rule for the streams that carry records, which authorize each batch or subscription themselves."""
+"""An access rule that allows every call, for streams that authorize each batch or subscription later."""
 
 RECORD_RULES: Rules = {
     methods.PRODUCE: _CHECKED_BY_STREAM,

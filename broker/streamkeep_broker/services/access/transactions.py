@@ -87,11 +87,9 @@ def _check_abort(caller: Caller, request: AbortTransactionRequest) -> Refusal:
 
 
 def _check_markers(caller: Caller, request: WriteMarkersRequest) -> Refusal:
-    """Authorize writing transaction markers, which operators do to abort hanging transactions.
-
-    The caller must also be allowed to list all transactions. A caller that cannot see a live transaction
-    could mistake it for a hanging one, and aborting it in one partition would break its atomicity.
-    """
+    """Authorize writing transaction markers, which operators do to abort hanging transactions."""
+    # Besides CLUSTER_ACTION, the caller needs the right to list all transactions. It could otherwise mistake
+    # a live transaction for a hanging one, and break its atomicity.
     if caller.info.is_broker:
         return None
     if request.commit:
@@ -106,9 +104,9 @@ def _check_markers(caller: Caller, request: WriteMarkersRequest) -> Refusal:
 async def _take_restore_point(
     caller: Caller, request: TakeRestorePointRequest, proceed: Proceed
 ) -> TakeRestorePointResponse:
-    """Authorize taking a restore point, which is a consistent snapshot of log end offsets and group offsets.
+    """Authorize and run a request for a consistent snapshot of log end offsets and group offsets.
 
-    Groups that the caller may not describe are removed from the result.
+    The response omits groups that the caller may not describe.
     """
     require(caller.check(CLUSTER_ACTION, CLUSTER))
     check_count(len(request.topic_ids))
