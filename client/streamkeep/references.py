@@ -9,12 +9,15 @@ from pathlib import Path
 from streamkeep_common.limits import MIB
 
 REFERENCE = re.compile(r"\$(\$?)\{(\w+):([^}]*)\}")
-"""Matches a reference. Its groups are the `$` that escapes it, if any, its kind and its name."""
+"""Matches a placeholder such as `${env:NAME}`. The groups are an optional escaping `$`, the kind and the
+name.
+"""
 
 
 def resolve_references(text: str) -> str:
-    """Return `text` with its references replaced by their values. `$${env:A}` stands for the literal text
-    `${env:A}`. Raises ValueError or OSError if a value cannot be read."""
+    """Replace each `${env:NAME}` or `${file:PATH}` in `text` with the variable's value or the file's
+    contents. A leading `$$` escapes a placeholder. Raises ValueError or OSError if a value cannot be read.
+    """
 
     def look_up(reference: re.Match[str]) -> str:
         escape, kind, name = reference.groups()

@@ -1,7 +1,4 @@
-"""Finds the broker that serves a partition, a group or a transactional id, calls it, and retries.
-
-`_call_brokers` is the only retry loop. `ask_leaders`, `ask_hosts` and `Host` supply it with their lookups.
-"""
+"""Sends each request to the broker that serves its partition, group or transactional id, with retries."""
 
 from __future__ import annotations
 
@@ -43,10 +40,9 @@ _MIN_CALL_S = 0.05
 immediate response.
 """
 
+# Longer than the broker's own wait for transaction markers, and about the time to replace a hung broker.
 _TRANSACTION_CALL_S = 3.0
-"""The timeout of one call to the broker that coordinates a transaction or a group. It is longer than that
-broker waits for transaction markers, and about as long as it takes to replace a hung broker.
-"""
+"""The timeout of one call to the broker that coordinates a transaction or a group."""
 
 
 class Item(Protocol):
@@ -240,7 +236,8 @@ async def find_hosts(
     """Return the address of the broker that coordinates each group, or an error for that group.
 
     If the cluster has never had a group, this call initializes group storage. With `existing_only`, it
-    returns UnknownGroupError for every group of such a cluster instead. Raises if no coordinator can answer.
+    returns UnknownGroupError for every group of such a cluster instead. Raises if the lookup request itself
+    fails.
     """
     found: dict[str, str | StreamkeepError] = {}
     for part in _split(list(groups)):
@@ -284,7 +281,9 @@ class Host:
         self._address = ""
 
     async def call(self, method: UnaryMethod[Q, M], request: Q, *, timeout_s: float) -> M:
-        """Return the response or raise its error. Retriable errors are retried for `timeout_s`."""
+        """Send a request to the broker that coordinates this group or transaction, and return the response.
+        Retriable errors are retried for `timeout_s`, and others are raised.
+        """
 
         async def find(_pending: list[Host], _left_s: float) -> dict[Host, str | StreamkeepError]:
             cached, self._address = self._address, ""

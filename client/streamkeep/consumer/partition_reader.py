@@ -77,9 +77,7 @@ class PartitionReader:
         self.paused = False
         """Whether the application has paused the partition."""
         self.held = False
-        """Whether the partition is paused because it has reached the end offset that the application asked
-        for.
-        """
+        """Whether the partition is paused because it has reached the end offset of a bounded read."""
         self.withheld = False
         """Whether the group has suspended the partition, as during a revocation or before `on_assigned`."""
         self.position_epoch = 0

@@ -31,9 +31,9 @@ class PendingPoint(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """How far a mirror partition has been copied: its high watermark and its checkpoint (the saved state of
-    the copying). The checkpoint is read second, so that it covers every record below the high watermark.
-    """
+    """How far a mirror partition has been copied: its high watermark and its saved copy state."""
+
+    # Read the checkpoint after the high watermark, so that it describes every record below that offset.
 
     end_offset: int
     checkpoint: MirrorCheckpoint
@@ -108,7 +108,9 @@ def is_complete(point: PartitionPoint, progress: Progress | None) -> bool:
 def stored_points(
     pending: PendingPoint, mirrors: Mapping[str, TopicInfo], selects_group: Callable[[str], bool]
 ) -> dict[str, StoredPoint]:
-    """Split a restore point by topic, and return the part to store for each of these mirror topics."""
+    """Split `pending`, a snapshot of the source's offsets, into one record to store for each topic in
+    `mirrors`.
+    """
     point, parts = pending.point, {}
     for topic in point.topics:
         if (mirror := mirrors.get(topic.topic)) is not None:
@@ -130,8 +132,8 @@ def stored_points(
 def point_of_partition(
     stored: StoredPoint | None, mirror: TopicInfo, partition: int
 ) -> PartitionPoint | None:
-    """Return one partition's entry in `stored`, a snapshot of the source's offsets. Returns None if the
-    snapshot lacks the partition, or if the mirror has since been truncated and lost records that it covers.
+    """Return one partition's entry in `stored`, a snapshot of the source's offsets. Returns None if there is
+    no entry, or if a later truncation of the mirror has invalidated it.
     """
     if stored is None or partition >= len(partitions := stored.point.topics[0].partitions):
         return None

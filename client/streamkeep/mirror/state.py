@@ -49,11 +49,10 @@ def state_name(link: str) -> str:
 
 @dataclass(slots=True)
 class LinkState:
-    """The contents of a mirror link's state topic.
+    """The mirroring state that is saved in an internal topic of the destination cluster.
 
-    `points` has each topic's latest restore point (a consistent snapshot of the source's offsets). `seeds` is
-    for topics that were turned from writable into mirrors, and has the source's leader epochs from which
-    copying starts.
+    `points` has each topic's latest snapshot of the source's offsets. `seeds` has the initial leader epochs
+    of mirrors that used to be writable topics.
     """
 
     points: dict[str, StoredPoint] = field(default_factory=dict)
@@ -62,8 +61,8 @@ class LinkState:
     acls: CopiedAcls = field(default_factory=CopiedAcls)
 
     def point_of(self, mirror: TopicInfo) -> StoredPoint | None:
-        """Return a mirror's stored restore point, or None if none was stored since the topic last became a
-        mirror.
+        """Return the latest saved snapshot of the source's offsets for this mirror topic, or None if there is
+        no valid one.
         """
         stored = self.points.get(mirror.name)
         if stored is None or stored.topic_id != mirror.topic_id or len(stored.point.topics) != 1:
@@ -73,8 +72,8 @@ class LinkState:
         return stored if is_current and mirror.mirror.peer_topic_id in (b"", source_id) else None
 
     def seed_of(self, mirror: TopicInfo) -> EpochSeed:
-        """Return the source leader epochs that a switchover or a failback stored when it made the topic a
-        mirror. The result is empty if the topic has always been a mirror.
+        """Return the leader epochs that were saved when this topic changed from writable to mirror. Copying
+        uses them to detect divergence. The result is empty if the topic has always been a mirror.
         """
         seed = self.seeds.get(mirror.name)
         if seed is None or seed.topic_id != mirror.topic_id or seed.mirror_version > mirror.mirror.version:
@@ -147,10 +146,10 @@ async def write_state(producer: Producer[bytes, bytes], link: str, records: Mapp
 async def seed_mirrors(
     client: Client, link: str, seeds: Mapping[str, EpochSeed], points: Mapping[str, StoredPoint] | None = None
 ) -> None:
-    """Store the source leader epochs (`seeds`) from which the link will start copying topics that are about
-    to become mirrors, and optionally their restore points.
+    """Save the initial mirroring state of topics that are about to become mirrors. `seeds` has each topic's
+    leader epochs, and `points` has snapshots of the source's offsets.
 
-    Call this before changing the topics' state. A running link is fenced for a moment, and then continues.
+    Call this before changing the topics' state. It briefly interrupts running mirroring.
     """
     records: dict[str, Message] = {SEED + topic: each for topic, each in seeds.items()}
     records |= {POINT + topic: each for topic, each in (points or {}).items()}

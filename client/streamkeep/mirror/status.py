@@ -31,8 +31,8 @@ class MirrorTopicStatus:
     detail: str = ""
     partitions: int = 0
     lag_s: float | None = None
-    """How many seconds ago the source was in the state that a failover would restore. None if no such state
-    is stored yet, or if the topic is not a mirror.
+    """The age in seconds of the data that a failover would keep. None if that is not known yet, or if the
+    topic is not a mirror.
     """
     lag_records: int | None = None
     """The number of offsets by which the mirror was behind when the link last reported; None if unknown."""
@@ -41,7 +41,7 @@ class MirrorTopicStatus:
     lost_offsets: int = 0
     """The total number of offsets that the source deleted before they were copied."""
     cuts: int = 0
-    """How often the link has truncated a partition or copied it again."""
+    """The number of times that a mirror partition was truncated or restarted from scratch."""
     stopped: Mapping[int, str] = field(default_factory=dict)
     """The errors of partitions that are not being copied, by partition number."""
     unmapped_settings: tuple[str, ...] = ()
@@ -160,8 +160,8 @@ def _topic(
 
 
 def _current(stored: StoredTopicStatus, topic: TopicInfo | None) -> StoredTopicStatus:
-    """Return `stored`, a topic's last reported mirroring status, if it still agrees with the metadata in
-    `topic`. Otherwise return a new status that has only the state that the metadata implies.
+    """Return a topic's last reported mirroring status, `stored`. If the metadata in `topic` contradicts it,
+    return a minimal status derived from that metadata instead.
     """
     if topic is None:
         return stored

@@ -1,6 +1,6 @@
-"""Streams to brokers that many partitions of a mirror link share.
+"""Multiplexes the partitions that are being mirrored over a few streams to each broker.
 
-A stream is never reopened. When it fails, all of its subscriptions fail, and their owners subscribe again.
+A stream is never reopened. If it fails, each of its partitions must subscribe again.
 """
 
 from __future__ import annotations
@@ -205,7 +205,9 @@ class StreamPool(Generic[Q, R]):
         client.metadata.watch(self._end_deposed)
 
     async def subscribe(self, subscription: Subscription[Q, R], topic_id: bytes) -> SharedStream[Q, R]:
-        """Add the subscription to a stream to its partition's leader. The caller sends the start request."""
+        """Find the partition's leader, and add the subscription to one of that broker's streams. The caller
+        must then send the start request.
+        """
         try:
             leader = await self._leader(subscription.topic_partition, topic_id)
         except StreamkeepError:
@@ -220,7 +222,7 @@ class StreamPool(Generic[Q, R]):
         return stream
 
     def check_leaders(self) -> None:
-        """Refresh the metadata, at most once a second, because a broker may have lost its leaderships."""
+        """Refresh the metadata to find new partition leaders, at most once a second."""
         if self._leadership_checks.is_due():
             self.client.metadata.refresh_soon()
 

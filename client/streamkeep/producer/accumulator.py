@@ -30,10 +30,9 @@ _FIRST_RESERVE_BYTES = KIB
 thousands of partitions do not fill the buffer.
 """
 
+# Below MAX_RECORDS_PER_BATCH, because appends into already reserved space do not check the count.
 _CROWDED = MAX_RECORDS_PER_BATCH - _RESERVE_BYTES // ENTRY_OVERHEAD_BYTES
-"""A batch with this many records counts as full. Appends into space that is already reserved skip this check,
-so the margin below MAX_RECORDS_PER_BATCH is the most records that one reservation can hold.
-"""
+"""The record count at which a batch counts as full."""
 
 
 class QueueListener(Protocol):

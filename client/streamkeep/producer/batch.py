@@ -24,16 +24,14 @@ _NOT_PLAIN = -1
 
 
 class Batch:
-    """A batch of records for one partition, stored as columns.
-
-    `size` is the number of bytes used, and an open batch may grow to `room` bytes. `due` means that the batch
-    has lingered long enough. `plain_ms` lets the fast path for keyless records check that the timestamp is
-    unchanged: it is the last record's timestamp, or an invalid value once any record has a key.
-
-    `sequence` is None until the batch is first taken for sending. `was_sent` means that the batch has been
-    part of a request. `unrefused` counts the send attempts that were not definitely rejected, so 0 means that
-    no broker has stored the batch.
+    """A batch of records for one partition, stored as columns. `size` is the number of bytes used, and an
+    open batch may grow to `room` bytes.
     """
+
+    # `due`: the batch has lingered long enough. `plain_ms`: the last record's timestamp, or an invalid value
+    # once any record has a key; keyless sends compare it with the current time. `sequence`: None until the
+    # batch is first taken for sending. `was_sent`: the batch has been part of a request. `unrefused`: the
+    # send attempts that were not definitely rejected, so 0 means that no broker has stored the batch.
 
     __slots__ = (
         "_last_ms",
@@ -136,7 +134,7 @@ class Batch:
         return self.keys
 
     def _note_time(self, timestamp_ms: int) -> None:
-        """Remember the last record's timestamp, which is the default for the next one."""
+        """Remember the timestamp of the record that was just appended."""
         self._last_ms = timestamp_ms
         if self.plain_ms != _NOT_PLAIN:
             self.plain_ms = timestamp_ms
@@ -178,8 +176,8 @@ class Batch:
         self.unrefused = 0
 
     def may_be_split(self, action: Action) -> bool:
-        """Return whether a rejected batch should be split: `action` must call for a split, and splitting must
-        be able to separate valid records from invalid ones.
+        """Return whether a rejected batch should be split and resent. That requires `action` to ask for a
+        split, and the batch to have records that such a split would separate.
         """
         if action is Action.SPLIT:
             return self.record_count > 1

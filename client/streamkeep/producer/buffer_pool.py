@@ -8,17 +8,16 @@ from streamkeep_common.limits import KIB
 
 _ORDINARY_BYTES = 64 * KIB
 _LEAST_ORDINARY_RECORDS = 4
-"""The buffer counts as having room if a typical record fits. In a small buffer, the size assumed for that
-record is capped at the capacity divided by this number.
+"""The minimum number of typical records that the buffer is assumed to hold. For a small buffer, the assumed
+record size shrinks to match.
 """
 
 
 class BufferPool:
     """Accounts for the producer's buffer space, without allocating any memory.
 
-    Calls of `send` get space in arrival order, so that small records cannot starve a large one. They queue on
-    the asyncio lock `self.line`. Its holder waits for space with the method `freed`, and is the only one that
-    may claim space with the method `take`.
+    Senders get space in arrival order, so that small records cannot starve a large one. A sender must hold
+    the lock `self.line` while it waits for space and takes it.
     """
 
     def __init__(self, capacity_bytes: int) -> None:

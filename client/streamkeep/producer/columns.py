@@ -27,10 +27,9 @@ T = TypeVar("T")
 class Columns:
     """Records of one `send_many` call, stored as columns. `inputs` holds each record's index in the caller's
     arguments.
-
-    By the time they are appended to a batch, the records all belong to one partition or may all go to any
-    partition.
     """
+
+    # Before they are appended to a batch, the records are split up by partition.
 
     __slots__ = (
         "_header_sizes",
@@ -71,8 +70,9 @@ class Columns:
         return size + sum(self._header_sizes[start:stop])
 
     def fit(self, start: int, room: int, most: int) -> tuple[int, int]:
-        """Estimate how many records from `start` on, up to `most`, fit in `room` bytes. Returns the count,
-        which may be 0, and their exact size."""
+        """Choose up to `most` records from index `start` that fit in `room` bytes, and return (count, size in
+        bytes). The count may be 0, and is not always the largest possible.
+        """
         count = min(len(self) - start, room * len(self) // self.total_bytes, most)
         while count > 0:
             size = self.total_bytes if count == len(self) else self.size(start, start + count)
@@ -99,9 +99,8 @@ class Columns:
     def by_partition(self, partition_of: Callable[[bytes], int | None]) -> list[tuple[int | None, Columns]]:
         """Group the records by the partition of their key. Returns (partition, records) pairs, where the
         partition is None for records that may go to any partition.
-
-        The groups are ordered so that such records are not reordered relative to keyed records.
         """
+        # The order of the pairs keeps unkeyed records from being reordered relative to keyed ones.
         keys = self.keys
         if keys is None:
             return [(None, self)]

@@ -25,18 +25,18 @@ from streamkeep.producer.batch import Batch
 MAX_BATCHES = 10_000
 """A broker closes the stream if a request has more batches than this."""
 
+# The linger time becomes half of the delay beyond this threshold, up to MAX_BUSY_LINGER_S.
 BUSY_S = 0.1
-"""A broker counts as busy once a response takes this much longer than its fastest response did. The producer
-then lingers longer to send fuller batches: for half of the time by which the response exceeded this
-threshold, up to MAX_BUSY_LINGER_S.
+"""How much slower than its fastest response a broker must be to count as busy. The producer lingers longer
+for a busy broker, to send fuller batches.
 """
 MAX_BUSY_LINGER_S = 5.0
 SPARE_TIME_SHARE = 0.25
-"""Keeps lingering for a busy broker from causing timeouts. The spare time is the delivery timeout minus the
-broker's response time, and the linger time grows to at most this fraction of it.
+"""Caps the linger time for a slow broker, as a fraction of the delivery timeout minus the broker's response
+time.
 """
 IDLE_S = 5.0
-"""A broker no longer counts as busy once no request has been in flight to it for this long."""
+"""After this long without requests to a broker, the producer stops using a longer linger time for it."""
 
 
 class Sent(NamedTuple):
@@ -92,7 +92,8 @@ class Dispatch:
         self._ready[queue] = None
 
     def forget(self, queue: PartitionQueue) -> None:
-        """Remove a queue and its batches in flight, for example after a leader change."""
+        """Stop tracking a partition's queued and in-flight batches for this broker, as after a leader
+        change."""
         self._ready.pop(queue, None)
         self._lingering.pop(queue, None)
         for request_id in list(self._unanswered):

@@ -24,12 +24,11 @@ default `batch.size`, which is small enough that a slow producer still reaches a
 
 
 class StickyPartitioner:
-    """Chooses the partition for records without a key, and keeps it until `turn_bytes` have been batched for
-    it.
-
-    The caller switches partitions only between batches, so that no batch is closed early. A fast producer
-    therefore sends one full batch to each partition that it chooses.
+    """Chooses the partition for records without a key. It keeps the same partition until `turn_bytes` have
+    been batched for it.
     """
+
+    # The caller switches partitions only between batches, so that no batch is closed early.
 
     def __init__(self, turn_bytes: int, rng: random.Random) -> None:
         self._turn_bytes = turn_bytes

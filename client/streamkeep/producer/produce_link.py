@@ -68,8 +68,8 @@ class ProduceEvents(Protocol):
 
 
 class ProducerIdentity:
-    """Holds the producer id. An idempotent producer requests its id from a broker, while a transactional
-    producer is given one at the start of each transaction.
+    """Holds the producer id. An idempotent producer requests it through this class. For a transactional
+    producer, it is set when each transaction begins.
     """
 
     def __init__(self, transactional_id: str) -> None:

@@ -1,8 +1,8 @@
 """The asyncio producer.
 
 Plain bytes take a fast path into the buffer. With serializers or interceptors, all records of a call are
-encoded and validated before any is buffered. An interceptor is told the outcome of each record that it has
-seen exactly once.
+encoded and validated before any is buffered. Interceptors get exactly one outcome for each record that they
+have seen.
 
 A transactional producer accepts records only while a transaction is open. The fast path does not check this.
 Instead, its lookup tables are emptied between transactions, which forces every send onto the slow path and
@@ -82,7 +82,7 @@ _CANCELLED_CLOSE_MS = 1_000
 T = TypeVar("T")
 
 _STALE = -2
-"""The value of the cached current time when the clock must be read again. No batch has this timestamp."""
+"""A sentinel for the cached current time, meaning that the clock must be read again."""
 
 
 class Producer(Generic[K, V]):
@@ -221,11 +221,11 @@ class Producer(Generic[K, V]):
         self._pool = BufferPool(options.buffer_bytes)
         self._buffers: dict[str, TopicBuffer] = {}
         self._keyed: dict[str, TopicBuffer] = {}
-        """The buffers, by topic, to which `send` may append a keyed record directly. This is `_buffers`
-        itself, or empty if records must first pass through serializers or interceptors.
+        """The per-topic buffers to which `send` may append keyed records directly. Empty if the producer has
+        serializers or interceptors.
         """
         self._plain: dict[str, Batch] = {}
-        """The fast path for records with only a value: the open batch of each topic."""
+        """Each topic's open batch, to which `send` appends directly if a record has only a value."""
         self._open_transaction: object = None
         self._close_timeout: asyncio.Timeout | None = None
         """Limits the time spent delivering records during `close`."""
@@ -522,15 +522,13 @@ class Producer(Generic[K, V]):
         """Begin a transaction, which you end with its `commit` or `abort`. Everything that this producer
         sends until then belongs to it.
 
-        Pass the `consumer` whose records the transaction processes. The commit then includes the consumer's
-        positions (unless you call `commit_offsets`), an abort rewinds the consumer, and the group aborts the
-        transaction if it removes the consumer.
+        Pass the `consumer` whose records the transaction processes. The commit then includes its positions,
+        unless you call `commit_offsets`. An abort rewinds it, and its removal from the group aborts the
+        transaction. If this call fails, the next read returns the same records again. To keep them instead,
+        repeat this call before you read, unless it was cancelled.
 
-        If this call fails, the consumer's next read returns the same records again. Alternatively, unless the
-        call was cancelled, keep the records that you have and repeat the call before you read.
-
-        Or pass the `Jobs` that a `QueueConsumer` has returned. The commit then acknowledges them, and they
-        are retried if the transaction aborts or cannot begin.
+        For a work queue, pass the `Jobs` from a `QueueConsumer` as `consumer`. The commit acknowledges them.
+        They are retried if the transaction aborts or cannot begin.
 
         Raises InvalidTransactionStateError while another transaction is open, ProducerFencedError if a newer
         producer has taken over the id, and ValueError without a `transactional_id`.
@@ -995,10 +993,9 @@ class Transaction(Generic[K, V]):
         consumer: Consumer[Any, Any],
         offsets: Mapping[AnyTopicPartition, int | CommittedOffset] | None = None,
     ) -> None:
-        """Commit offsets for the consumer's group as part of this transaction: by default those of all
-        records that it has returned so far, or else the given offsets, each of which is the offset of the
-        next record to read. `commit` sends them, and aborts if one of the partitions has been reassigned
-        meanwhile.
+        """Add the consumer's offsets to this transaction. `offsets` gives the next offset to read in each
+        partition, and defaults to the current positions. The transaction aborts at commit if one of the
+        partitions has been reassigned.
 
         From now on, every abort by this producer rewinds the consumer to its first uncommitted record. Raises
         ValueError for a consumer without a group or with `commit_interval_ms`.

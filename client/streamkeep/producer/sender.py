@@ -57,7 +57,7 @@ _DELETED_ADVICE = (
 )
 
 STUCK_S = 2.0
-"""A warning is logged when records are blocked for this long, since a delivery can take minutes to fail."""
+"""How long records may be stuck in the producer before a warning is logged."""
 
 
 class Sender:
@@ -227,12 +227,8 @@ class Sender:
         self._offer(queue)
 
     def _renumber(self, sent: Sent, error: StreamkeepError) -> bool:
-        """Handle a broker's report that a batch's sequence number is out of order, and return whether the
-        error was unexpected.
-
-        The error is expected if the producer has given up on an earlier batch, which leaves a gap in the
-        sequence numbers.
-        """
+        """Handle an out-of-order sequence error for a batch, and return whether the error was unexpected."""
+        # It is expected if the producer abandoned an earlier batch, which leaves a gap in the sequence.
         queue = sent.queue
         had_gap = queue.sequencer.has_gap
         verdict = queue.sequencer.sequence_refused(sent.batch, sent.attempt)

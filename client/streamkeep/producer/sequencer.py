@@ -109,13 +109,9 @@ class Sequencer:
         return True
 
     def refuse(self, batch: Batch, attempt: int) -> bool:
-        """Handle a permanent rejection of a batch. Returns True if the batch is abandoned, in which case the
-        caller must fail it.
-
-        Returns False if the response belongs to an outdated attempt. It also returns False if earlier batches
-        are still unacknowledged: all batches are then resent, and this one is abandoned when it is rejected
-        as the oldest.
-        """
+        """Handle a permanent rejection of a batch. Returns True if the caller must now fail the batch."""
+        # Ignore a response to an outdated attempt. Only the oldest pending batch can be abandoned, so if
+        # earlier ones are unacknowledged, resend them all.
         if attempt != self.attempt:
             return False
         if batch is not self.pending[0]:
@@ -155,14 +151,13 @@ class Sequencer:
 
     @property
     def has_gap(self) -> bool:
-        """Return whether a batch that already had a sequence number was abandoned. Unless the broker stored
-        that batch, it will reject the next one as out of order.
-        """
+        """Return whether an abandoned batch may have left a gap in the sequence numbers."""
         return self._gap
 
     def recover(self) -> None:
-        """Treat the outcome of all batches in flight as unknown. They are resent, the oldest first and
-        alone."""
+        """Prepare to resend all batches in flight, because their outcome is unknown. The oldest is resent
+        first, and the others wait for its response.
+        """
         self.attempt += 1
         self.in_flight = 0
         self._recovering = bool(self.pending) and self.pending[0].sequence is not None

@@ -9,8 +9,8 @@ from streamkeep_common.seams.clock import Clock
 SWEEPS_PER_TIMEOUT = 50
 MAX_INTERVAL_S = 0.5
 STANDSTILL_S = 0.5
-"""If the periodic check for expired batches wakes this late, the process was suspended or blocked, and
-responses may be waiting unread.
+"""If the check for expired batches wakes this late, it is postponed once. The process was probably suspended,
+and needs time to read waiting responses.
 """
 
 

@@ -51,8 +51,8 @@ class HandlerPool:
         self._handler: Callable[[Any], Any] = handler
         self._is_async = inspect.iscoroutinefunction(handler)
         self._free_slots = concurrency
-        """How many jobs can run at once: `concurrency`, minus the threads that are still running the handler
-        of a lost or timed-out job.
+        """The current concurrency limit. It is reduced by one for each thread that is stuck in the handler of
+        an abandoned job.
         """
         self._tasks: dict[asyncio.Task[None], _Slot] = {}
         self._slots = [_Slot() for _ in range(concurrency)]

@@ -68,15 +68,13 @@ class Owner(Protocol):
 
 
 class Lease(NamedTuple):
-    """The data shared by the jobs that the broker leased to this worker in one message. `partition` is the
-    number by which the queue identifies their partition.
-    """
+    """The data shared by all jobs that the broker leased to this worker in one message."""
+
+    # `partition` is the queue's own number for the jobs' partition, which can also be DEAD_LETTERS.
 
     owner: Owner
     settlements: Settlements
-    """Collects the outcomes of these jobs for the broker. It belongs to the member id under which the jobs
-    were leased.
-    """
+    """Collects job outcomes to report to the broker, under the member id that received this lease."""
     partition: int
     failures: int
     losses: int
@@ -110,8 +108,9 @@ class BaseJob(Record[K, V]):
 
     @property
     def is_lost(self) -> bool:
-        """Whether the handler should stop, because the job may be running elsewhere by now. Coroutines are
-        cancelled instead, so only handlers in threads need to check this."""
+        """Whether the handler should stop, because another worker may have the job by now. An async handler
+        need not check this, because it is cancelled automatically.
+        """
         return self._is_interrupted or self._status == "lost"
 
     def __repr__(self) -> str:
@@ -155,11 +154,9 @@ class Job(BaseJob[K, V]):
         return self._settle("released")
 
     def _settle(self, verdict: Verdict) -> Coroutine[Any, Any, None]:
-        """Record the job's outcome (`verdict`), and return a coroutine that reports it to the broker.
-
-        The outcome is recorded immediately, so that a handler that calls `retry` or `reject` without `await`
-        does not have its job acknowledged.
-        """
+        """Record the job's outcome (`verdict`), and return a coroutine that reports it to the broker."""
+        # Record it now: if a handler forgets to await `retry` or `reject`, the job must not be acknowledged
+        # automatically when the handler returns.
         self._verdict = verdict
         return self._lease.owner.settle([self], verdict)
 
@@ -212,9 +209,9 @@ class BaseJobs(TransactionJobs, Generic[J]):
         return [job.timestamp_ms for job in self._jobs]
 
     async def _settle_rest(self, verdict: Verdict) -> None:
-        """Give the outcome `verdict` to every job that has none yet, and wait until the broker has stored it.
-        If an earlier call with the same verdict failed, wait for that call's jobs too.
-        """
+        """Give the outcome `verdict` to every job that has none yet, and wait until the broker has
+        stored it."""
+        # Also wait for jobs that got this verdict in an earlier call that failed before it was confirmed.
         self._is_spent = True
         same = statuses_after(verdict)
         rest = [

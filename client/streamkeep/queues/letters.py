@@ -26,9 +26,7 @@ Cause = Literal["rejected", "undecodable", "failures", "losses"]
 
 _ORIGIN = ("topic", "part", "offset")
 _LARGE_BYTES = MAX_BATCH_BYTES - 64 * KIB
-"""A record of this size may not fit into a batch once the dead-letter headers are added, unless it is
-compressed.
-"""
+"""Records larger than this may need compression to fit into a batch once dead-letter headers are added."""
 
 
 class _Original(NamedTuple):
@@ -131,7 +129,7 @@ def error_message(error: BaseException) -> str:
 
 
 def is_truncated_letter(job: AnyJob) -> bool:
-    """Return whether the job is a redelivered dead letter that holds only an excerpt of its record."""
+    """Return whether the job comes from the dead-letter topic, and its record was cut short to fit there."""
     return job._lease.partition == DEAD_LETTERS and any(name == TRUNCATED for name, _ in job.headers)
 
 

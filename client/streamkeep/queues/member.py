@@ -49,8 +49,8 @@ MAX_PREFETCH_BYTES = 32 * MIB
 UNSTARTED_S = 1.0
 """A job that has waited this long without starting is released, so that another member can take it."""
 FIRST_LEASE_S = 1.0
-"""The minimum time that `take` waits when it must first request jobs from the broker. With a shorter timeout,
-it could give up before the first jobs arrive.
+"""The minimum timeout of a read that must first request jobs from the broker, so that they have time to
+arrive.
 """
 YIELD_S = 0.005
 """How often to yield to the event loop between jobs, so that outcomes and heartbeats are sent even if the
@@ -65,11 +65,11 @@ _logger = get_logger(__name__)
 
 
 class QueueMember:
-    """Holds the jobs that are leased to one worker, and reports their outcomes over the group session.
-
-    Its jobs call it to report their outcomes (the `Owner` protocol). The group session calls it about
-    membership changes and queue messages (the `Program` and `Extension` protocols).
+    """One worker's membership in a work queue. It holds the jobs that are leased to the worker, and reports
+    their outcomes to the broker.
     """
+
+    # Implements `Owner` for the jobs, and `Program` and `Extension` for the group session.
 
     def __init__(
         self,
@@ -382,14 +382,11 @@ class QueueMember:
         return pack_ranges(ranges_of((job._lease.partition, job.offset) for job in staged))
 
     def unstage(self, jobs: Sequence[AnyJob], failure: BaseException | None) -> None:
-        """Set the outcome of the jobs of a transaction that has ended. They are acknowledged if it committed
-        (`failure` is None), and otherwise count as failed.
-
-        If the commit's outcome is unknown, the jobs are retried but never moved to the dead-letter topic. A
-        retry is harmless, because the broker applies it only after the transaction's outcome. Writing a dead
-        letter is not harmless: if the commit did succeed, someone who replays the dead-letter topic would run
-        the job a second time.
+        """Acknowledge a finished transaction's jobs if it committed (`failure` is None), or else fail them.
+        If the commit's outcome is unknown, the jobs are retried but never dead-lettered.
         """
+        # If the commit did succeed, the broker ignores a retry, but replaying a dead letter would run the job
+        # twice.
         chance = self.client.rng.random()
         is_in_doubt = isinstance(failure, _UNKNOWN_OUTCOMES) or not isinstance(failure, Exception)
         for job in jobs:
@@ -500,8 +497,8 @@ class QueueMember:
             self._unstarted.extend(jobs)
 
     def _hold(self, jobs: list[AnyJob], cause: Cause, error: Exception) -> None:
-        """Start moving these jobs to the dead-letter topic, without running a handler. They count as held by
-        this worker until that is done.
+        """Take ownership of these jobs and start moving them to the dead-letter topic, without running a
+        handler.
         """
         for job in jobs:
             self._held[job] = None

@@ -46,8 +46,8 @@ class Settlements:
         self._open[outcome, partition, delay_ms].append(offset)
 
     def force(self) -> None:
-        """Send the next report of job outcomes even if it is empty. The broker's response follows any jobs
-        that it sent earlier on the same stream, so its arrival proves that those jobs have arrived.
+        """Send the next report of job outcomes even if it is empty. Callers use the response to know that all
+        jobs sent before it have arrived.
         """
         self._is_forced = True
 

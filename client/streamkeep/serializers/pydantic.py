@@ -59,9 +59,9 @@ class PydanticSerializer(Generic[B]):
         return self._model.model_validate_json(text)
 
     def _of_model(self) -> Shape:
-        """Return the model's `Shape`, which describes how the JSON that it writes differs from the JSON that
-        it accepts. It is built on first use, since the model may refer to models that are defined after it.
-        """
+        """Return a cached description of how the model's JSON output differs from the JSON that it
+        accepts."""
+        # Built on first use, because the model may refer to models that are defined after it.
         if self._shape is None:
             self._model.model_rebuild()
             self._shape = Shape(self._model)

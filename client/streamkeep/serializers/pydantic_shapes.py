@@ -1,9 +1,9 @@
 """Converts the JSON that a pydantic model writes into JSON that the same model accepts.
 
-The two can differ. A field is written under its `serialization_alias` but read under its `validation_alias`.
-Computed fields are written, but a model that forbids or keeps extra fields rejects or stores them. A
-`Json[...]` field reads only strings. Dataclasses, typed dicts and recursive generic models are left
-unchanged.
+The two can differ in three ways: a field's `serialization_alias` may not be its `validation_alias`, computed
+fields are output only, and `Json[...]` fields accept only strings.
+
+The conversion skips dataclasses, typed dicts and recursive generic models.
 """
 
 from __future__ import annotations

@@ -167,7 +167,7 @@ def parse_object(data: bytes) -> dict[str, Any]:
 
 
 def fitting_type(value: Any) -> str:
-    """Return a type that holds the value exactly. For a number, it is text only if no other type does."""
+    """Return a column type that holds the value exactly, with "text" as the last resort."""
     column_type = _inferred_type({_kind(value)}, _scale(value) if type(value) is Decimal else 0)
     try:
         converter(column_type)(value)
@@ -177,9 +177,8 @@ def fitting_type(value: Any) -> str:
 
 
 def _kind(value: Any) -> str:
-    """Return the narrowest column type that holds a JSON value exactly. A number that is too large or too
-    precise for 64 bits is "decimal", and NaN or an infinity is "non-finite", where the Parquet sinks would
-    use "text".
+    """Return the narrowest column type that holds a JSON value exactly. A number that does not fit 64 bits is
+    "decimal", and NaN or an infinity is "non-finite".
     """
     if (kind := kind_of(value)) != "text":
         return kind
@@ -209,8 +208,8 @@ def _inferred_type(kinds: set[str], scale: int) -> str:
 
 
 def _column_names(names: list[str]) -> dict[str, str]:
-    """Map a unique column name to each JSON field name. A name that collides with an earlier or a built-in
-    column gets a numeric suffix. Names are compared without case, as in SQL.
+    """Return a dict from JSON field name to unique column name. A name that is already taken, ignoring case,
+    gets a numeric suffix.
     """
     taken, reserved = {"", *RECORD_COLUMNS}, {name.lower() for name in names}
     columns = {}

@@ -45,7 +45,7 @@ class Predicate:
         return self._may_hold(ds.field("_partition") == pa.scalar(partition, pa.int32()))
 
     def offsets(self, end: int) -> range:
-        """Return the range of offsets, below `end`, outside which no record can match the filter."""
+        """Return the part of `range(end)` whose offsets could match the filter."""
         if not self.uses("_offset"):
             return range(end)
         offset = ds.field("_offset")

@@ -101,8 +101,8 @@ class RangeReader:
                         del ends[partition]
 
     def hold(self, client: Client, ranges: Ranges) -> tuple[HeldRecords | None, int]:
-        """Read the offset ranges into memory, and return the pair (records, number of records fetched). If
-        the records exceed SAMPLE_BYTES, reading stops and the first item is None.
+        """Read the offset ranges into memory, and return (records, count fetched). If the data exceeds
+        SAMPLE_BYTES, reading stops early and `records` is None.
         """
         held: list[ConsumedBatch] = []
         size_bytes = 0

@@ -41,22 +41,22 @@ class TopicTable:
     """The committed records of a topic as an Arrow stream, for pandas, Polars, DuckDB and pyarrow.
 
     The columns are the fields of the records' JSON objects, followed by `_partition`, `_offset`,
-    `_timestamp`, `_key`, `_value` and `_headers`. Types are inferred from the first and last 500 records
-    of each partition. `columns` overrides them or adds fields: it maps names to "text", "integer", "double",
-    "boolean", "date", "timestamp", "json" or "decimal(P,S)", and `_key` and `_value` to "text" or "binary".
-    A record that does not fit raises ColumnError. With `on_error="null"`, the value becomes null, and a
-    warning counts such records. `value_serializer` decodes values that are not JSON.
+    `_timestamp`, `_key`, `_value` and `_headers`. Types are inferred from the first and last 500 records of
+    each partition. `columns` overrides them or adds fields: it maps names to "text", "integer", "double",
+    "boolean", "date", "timestamp", "json" or "decimal(P,S)", and `_key` and `_value` to "text" or "binary". A
+    record that does not fit raises ColumnError. With `on_error="null"`, the value becomes null, and a warning
+    counts such records. `value_serializer` decodes values that are not JSON.
 
     The table covers `partitions` (default: all) from the first record at or after `since`, and stops before
     the first record at or after `until`. Both take a datetime with a time zone, a timedelta before now, or
     milliseconds since 1970. The offsets are fixed when the table is created, and it can be read repeatedly.
 
-    `expected_filter` is a pyarrow expression on `_partition`, `_offset` and `_timestamp` that queries will
-    use. It removes no rows. If it or `since` selects only a few records, the types are inferred from exactly
-    those, and they are kept in memory instead of being fetched twice.
+    `expected_filter` is a hint that removes no rows: a pyarrow expression on `_partition`, `_offset` and
+    `_timestamp` that your queries will use. A small selection, by this hint or by `since`, is fetched once,
+    kept in memory and used to infer the types.
 
-    With `latest=True`, it has the last record of each key, without deleted keys and records that have no key.
-    That is the default for compacted topics.
+    With `latest=True`, the table has the last record of each key, without deleted keys and records that have
+    no key. That is the default for compacted topics.
 
     All calls block. A read raises TimedOutError if nothing arrives for `request_timeout_ms`, and ClosedError
     once another thread has set the event `cancel`. The table holds no connection between reads, so it need
@@ -169,8 +169,8 @@ class TopicTable:
     def _short_ranges(
         self, client: Client, expected: Expression | None, since_ms: int | None
     ) -> Ranges | None:
-        """Return the offset ranges that `since` or `expected_filter` selects, if they are small enough to be
-        read whole for inferring the column types. Otherwise return None.
+        """Return the offset ranges that the filter `expected` or the start time `since_ms` selects, if they
+        are small enough to sample in full. Otherwise return None.
         """
         if _fits_sample(self._ranges):
             return self._ranges if since_ms else None
@@ -182,12 +182,10 @@ class TopicTable:
         return ranges if _fits_sample(ranges) else None
 
     def _sample(self, client: Client, sample: Sample, short: Ranges | None) -> Sample:
-        """Read some records for inferring the table's columns, and return `sample`, or a copy, with them
-        added.
+        """Read records to infer the column types from, and return the extended `sample`.
 
-        `short`, if given, has the small offset ranges that queries are expected to read. Those records are
-        used if they determine the type of every field. Otherwise the first and last records of each partition
-        are used.
+        The offset ranges in `short` are tried first, if given. If they leave a type undecided, the first and
+        last records of each partition are used instead.
         """
         if short is not None:
             held, fetched = self._reader.hold(client, short)

@@ -24,15 +24,14 @@ from streamkeep_coordinator.coordinator import Coordinator
 from streamkeep_local.plan import KAFKA_LISTEN, KAFKA_SETTINGS
 from streamkeep_local.ports import PORT_ATTEMPTS, draw
 
+# No grace period is needed, because an in-memory connection breaks only when a server is killed. The long
+# election timeout does not delay startup, because the first election does not wait for it.
 COORDINATOR_SETTINGS: Final = {
     "session_grace_ms": "0",
     "session_timeout_ms": "10000",
     "election_timeout_ms": "3000",
 }
-"""The coordinator settings of an in-process cluster. An in-memory connection breaks only when a server is
-killed, so no grace period is needed. Silence only means that the machine is busy, so timeouts are long. A new
-cluster's first election does not wait for a timeout.
-"""
+"""The coordinator settings of an in-process cluster, with long timeouts to tolerate a busy machine."""
 
 BROKER_SETTINGS: Final = {"min_free_bytes": "0"}
 

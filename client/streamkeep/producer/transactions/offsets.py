@@ -34,8 +34,8 @@ class TransactionJobs(ABC):
 
     @abstractmethod
     def _stage(self) -> OffsetRanges:
-        """Hand these work queue jobs over to the transaction's commit, and return the offsets that it will
-        acknowledge. Raises LeaseLostError if some jobs are no longer assigned to this queue consumer.
+        """Return the offsets of these queue jobs, and mark them to be acknowledged by the transaction's
+        commit. Raises LeaseLostError if this worker no longer holds all of them.
         """
 
     @abstractmethod
@@ -81,20 +81,18 @@ class NamedConsumers:
             consumer.rewind()
 
     def rewind_later(self) -> None:
-        """Arrange for the consumers to be rewound to their first uncommitted records, by making the next
-        transaction abort.
-
-        Called when `begin_transaction` is interrupted while the previous transaction is still ending.
-        Rewinding at once is not possible, because the right offsets depend on whether that transaction
-        commits.
+        """Make the next transaction abort if the consumers used with this producer hold uncommitted records.
+        That abort rewinds them.
         """
+        # Called when `begin_transaction` is interrupted while the previous transaction is still ending.
+        # Rewinding now is impossible: the right offsets depend on whether that transaction commits.
         self._aborted_at_s = self._clock.monotonic()
         for consumer in list(self._consumers):
             _note_missed_abort(consumer, self._aborted_at_s)
 
     def could_not_begin(self) -> None:
-        """Record that a transaction could not begin. So that its input is not skipped, each consumer rewinds
-        to its first uncommitted records at its next read, unless another transaction begins before that read.
+        """Record that a transaction failed to begin. The consumers used with this producer will reread their
+        uncommitted records, unless another transaction begins before they read.
         """
         self._aborted_at_s = self._clock.monotonic()
         for consumer in list(self._consumers):
@@ -124,7 +122,7 @@ class TransactionOffsets:
         self._covers_positions = False
 
     def add(self, given: Mapping[TopicPartition, CommittedOffset] | None) -> None:
-        """Add these offsets, or else the consumer's current positions."""
+        """Add the `given` offsets to the transaction. None adds the current positions of its consumer."""
         self._offsets = {**(self._offsets or {}), **self.consumer.claim_offsets(given)}
         self.identity = self.consumer.identity()
         if given is None:
@@ -140,12 +138,11 @@ class TransactionOffsets:
             self.add(None)
 
     async def stage(self, session: TransactionSession) -> None:
-        """Add the offsets to the transaction at the group's coordinator. Then raise if a rebalance may have
-        let another member process the same records.
-
-        Checking after the offsets are sent leaves no race: once they are pending, the next owner of a
-        partition waits for the transaction's outcome.
+        """Send the transaction's offsets to the group coordinator. Raises if a rebalance may have let another
+        member process the same records.
         """
+        # Check only after sending, to avoid a race: once the offsets are pending, a partition's next owner
+        # waits for the transaction's outcome.
         if self._offsets:
             topic_ids = await self.consumer.ids_of_read_topics(self._offsets)
             try:

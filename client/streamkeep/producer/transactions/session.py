@@ -126,12 +126,11 @@ class TransactionSession:
         self._tied_members[member.group] = member.member_id
 
     async def tie(self, member: GroupMember) -> None:
-        """Ask the group to abort this producer's transaction if the group removes `member`.
-
-        This is an optimization: the consumers that take over the member's partitions then need not wait for
-        the transaction to time out. A failure is only logged, because a removed member's commit is refused
-        anyway.
+        """Ask the group to abort this producer's transaction if the group removes `member`. A failure is only
+        logged.
         """
+        # This only saves the partitions' next owners from waiting for the transaction to time out. A removed
+        # member's commit is refused anyway.
         if member.member_id and self._tied_members.get(member.group) != member.member_id:
             try:
                 await self.stage(member, ())

@@ -36,7 +36,7 @@ class AvroFormat:
             self.schema = fastavro.parse_schema(self._inlined)
         self._may_convert = any(_CONVERTING_TYPE.search(each) for each in (text, *imports.values()))
         self._resolution: tuple[Any, Any] | None = None
-        """The wrapped schemas of the writer and the reader, if they differ."""
+        """The parsed (writer, reader) schemas for Avro schema resolution, or None if they are the same."""
         if reader is not None and reader.schema != self.schema:
             self._resolution = _parse_wrapped(self._inlined), _parse_wrapped(reader._inlined)
         self._is_raw = self.schema in ("bytes", {"type": "bytes"})
@@ -110,11 +110,11 @@ def _is_same(given: Any, stored: Any) -> bool:
 
 
 def _parse_wrapped(schema: Any) -> Any:
-    """Parse a self-contained schema as the only field, `value`, of a record, and convert its defaults.
-
-    The record has the same encoding as its field. fastavro would parse any other type again for each value,
-    and reject the converted defaults.
+    """Wrap a schema in a record with the single field `value`, and parse it for fastavro. The wrapper does
+    not change the encoding.
     """
+    # fastavro parses a non-record schema again for each value, and would then reject the defaults that are
+    # converted below.
     named: dict[str, Any] = {}
     wrapper = {"type": "record", "name": "StreamkeepValue", "fields": [{"name": "value", "type": schema}]}
     parsed = fastavro.parse_schema(wrapper, named)
@@ -148,7 +148,9 @@ def _convert_default(default: Any, schema: Any, named: Mapping[str, Any]) -> Any
 
 
 def _inline_types(schema: Any, named: Mapping[str, Any], defined: set[str]) -> Any:
-    """Return a parsed Avro schema in which each type of `named` is defined where it is first used."""
+    """Make an Avro schema self-contained: replace the first use of each type name with its definition from
+    `named`. `defined` collects the names that are already defined.
+    """
     if isinstance(schema, list):
         return [_inline_types(each, named, defined) for each in schema]
     if isinstance(schema, str):

@@ -109,7 +109,8 @@ class DescriptorFormat:
         return ProtobufSerializer(GetMessageClass(descriptor)).decode(data)
 
     def _add(self, name: str, proto: FileDescriptorProto) -> Any:
-        """Add a file to the pool. A missing import is dropped, because it may only define options."""
+        """Add a Protobuf file to the descriptor pool, ignoring imports that are unavailable."""
+        # A missing import is often harmless, because it may define nothing but options.
         for each in proto.dependency:
             if each not in self._loaded and (found := _GOOGLE_FILE.fullmatch(each)):
                 with suppress(ImportError):
@@ -148,7 +149,9 @@ def _required_descriptor(text: str) -> FileDescriptorProto:
 
 
 def _indexes_of(descriptor: Any) -> list[int]:
-    """Return the path to a message type through the lists of top-level and nested types of its file."""
+    """Return the Confluent wire format's message indexes for a Protobuf type. For example, [1, 0] is the
+    first type nested in the file's second message.
+    """
     path: list[Descriptor] = []
     file: FileDescriptor = descriptor.file
     while descriptor is not None:

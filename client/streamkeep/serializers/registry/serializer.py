@@ -45,9 +45,7 @@ PREPARE_WAIT_S: Final = 0.5
 POLL_S: Final = 0.01
 
 _WRITER: Final = 0
-"""Pending registry calls are keyed by schema id. This key, which is no schema's id, stands for the call that
-finds the schema to encode with.
-"""
+"""A placeholder schema id, used as the key of the pending lookup of the writer's schema."""
 _to_json = msgspec.json.Encoder(decimal_format="number").encode
 
 
@@ -263,7 +261,9 @@ class RegistrySerializer:
         return self._client.look_up(subject, schema)[0]
 
     def _file_schema(self, file: Any) -> Schema:
-        """Return a Protobuf file as a schema. Like Confluent's serializers, register imports by file name."""
+        """Convert a Protobuf file descriptor to a registry schema. Each import is registered under its file
+        name, as Confluent's serializers do.
+        """
         references = []
         for each in file.dependencies:
             if not BUILT_IN_FILE.fullmatch(each.name):
@@ -319,12 +319,11 @@ def _schema_id(data: bytes) -> int:
 
 
 def _readable(fetch: Callable[..., Schema]) -> Schema:
-    """Fetch a schema in a form that can be used for decoding. If the registry returns the text of a .proto
-    file, fetch the schema again in compiled form (a Protobuf descriptor).
-
-    The plain request comes first because of a quirk of Apicurio Registry: if a schema was registered in
-    compiled form, the plain request returns that form, and asking for it explicitly fails.
+    """Fetch a schema for decoding. A Protobuf schema is returned as a compiled descriptor, not as .proto
+    text.
     """
+    # Try the plain request first: Apicurio Registry fails a request for the compiled form if the schema was
+    # registered already compiled.
     schema = fetch()
     if schema.type == "PROTOBUF" and parse_descriptor(schema.text) is None:
         return schema._replace(text=fetch(serialized=True).text)
