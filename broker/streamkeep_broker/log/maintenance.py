@@ -117,8 +117,9 @@ class LogMaintenance:
         assert largest is not None
         self._warned_of_future.add(log.key)
         _logger.warning(
-            "retention of %s is blocked for %.1f days plus retention_ms: the batch at offset %d has a "
-            "future timestamp, %d ms. Use `streamctl records delete` to free disk space",
+            "retention of %s is blocked for %.1f days longer than 'retention_ms': "
+            "the batch at offset %d has a future timestamp, %d ms. "
+            "Use `streamctl records delete` to free disk space",
             log.name,
             ahead_ms / _DAY_MS,
             largest.offset,

@@ -90,7 +90,7 @@ class RetentionClock:
     def _note_step(self, step_s: float, reference: str) -> None:
         self._stepped_at_s = self._clock.monotonic()
         _logger.warning(
-            "the clock is %s by %.0f s compared with %s: retention ignores the jump for %.0f s",
+            "the clock is %s by %.0f s compared with %s: retention ignores the jump for the next %.0f s",
             "ahead" if step_s > 0 else "behind",
             abs(step_s),
             reference,

@@ -248,7 +248,11 @@ class HeartbeatMembers:
         """
         if state.is_overdue(member, self._now_s()):
             self._consumers.remove(group, member, MISSED_REBALANCE)
-            _logger.info("removed member %s from group %s: missed_rebalance", member.member_id, group.name)
+            _logger.info(
+                "removed member %s from group %s: missed_rebalance (it kept revoked partitions too long)",
+                member.member_id,
+                group.name,
+            )
             raise FencedMemberEpochError(
                 "the member did not release its partitions within its rebalance timeout"
             )

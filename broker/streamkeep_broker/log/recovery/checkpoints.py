@@ -53,7 +53,9 @@ def read_checkpoints(disk: Disk, directory: Path) -> dict[str, Checkpoint]:
         raise BrokenSealError(str(error)) from error
     title, *lines = unseal(data) or [""]
     if title != _TITLE:
-        raise BrokenSealError(f"the first line of the checkpoint file is not {_TITLE!r}")
+        raise BrokenSealError(
+            f"the first line of the checkpoint file is not {_TITLE!r}; its format is not recognized"
+        )
     return dict(map(_parse, lines))
 
 

@@ -195,7 +195,7 @@ def test_a_record_of_the_future_that_holds_retention_up_is_told_once_a_partition
     with caplog.at_level(logging.WARNING):
         run_simulation(1, scenario, max_time_s=60)
     (told,) = [record.getMessage() for record in caplog.records if "future" in record.getMessage()]
-    assert told.startswith("retention of t-0 is blocked for 10.0 days plus retention_ms: the batch at")
+    assert told.startswith("retention of t-0 is blocked for 10.0 days longer than 'retention_ms': the batch")
     assert "offset 0 " in told
 
 
