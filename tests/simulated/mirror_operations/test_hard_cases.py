@@ -18,7 +18,7 @@ from streamkeep.mirror.operations.switchover import switchover, switchover_from_
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+from tests.simulated.mirror_operations.scenes import AFTER_FAILOVER, disaster, fail_over, mirrored
 
 T0 = TopicPartition("t", 0)
 
@@ -77,10 +77,64 @@ async def test_a_source_that_was_compacted_beyond_the_branch_gets_its_old_values
     while b"old" in (await east.values("t"))[0]:
         await regions.sleep(5)
         await east.write("t", [b"tick"], keys=[b"tick"])
-    await regions.operate(failback, config)
+    report = await regions.operate(failback, config)
+    assert report.partitions[0].kept_offset == 0
+    assert "only the destination has some records of t-0" in report.warnings[0]
     await regions.run_link(config.reversed())
     assert await east.values("t") == await west.values("t") == [[b"old"]]
     assert (await east.values("t.diverged"))[0][0] == b"lost"
+
+
+@in_two_regions
+async def test_shared_records_survive_the_loss_of_the_live_cluster_right_after_a_failback(regions):
+    """`plain` follows the first record of a transaction that was open at the failover."""
+    config = await disaster(regions)
+    await regions.operate(fail_over, config)
+    assert (await regions.operate(failback, config)).warnings == []
+    await regions.operate(fail_over, config.reversed(), keep_all=True)
+    assert await regions.east.values("t") == AFTER_FAILOVER
+
+
+@in_two_regions
+async def test_a_failback_reports_the_shared_records_that_it_cuts_from_a_compacted_topic(regions):
+    east = regions.east
+    await east.admin.create_topic("t", partitions=1, settings={"cleanup_policy": "compact"})
+    await east.write("t", [b"old"], keys=[b"a"])
+    transaction = await (await east.producer("slow")).begin_transaction()
+    await (await transaction.send("t", b"early", key=b"b"))
+    await east.write("t", [b"plain"], keys=[b"c"])
+    config = regions.config("t")
+    await regions.stop_link(await regions.run_link(config))
+    await regions.operate(fail_over, config)
+    await transaction.commit()
+    report = await regions.operate(failback, config)
+    assert [(each.kept_offset, each.saved_records) for each in report.partitions] == [(1, 1)]
+    assert "only the destination has some records of t-0" in report.warnings[0]
+    await regions.run_link(config.reversed())
+    assert await east.values("t") == [[b"old", b"plain"]]
+
+
+@in_two_regions
+async def test_a_failback_rewinds_the_groups_whose_offsets_new_records_reuse(regions):
+    east, west = regions.east, regions.west
+    await east.admin.create_topic("t", partitions=1)
+    await east.write("t", [b"shared"] * 2)
+    config = regions.config("t")
+    await regions.stop_link(await regions.run_link(config))
+    await east.write("t", [b"lost"] * 5)
+    for group, offset in {"ahead": 7, "behind": 1, "busy": 7, "__mirror.other": 7}.items():
+        await east.admin.alter_group_offsets(group, {T0: offset})
+    await regions.operate(fail_over, config, skip=1)
+    await west.write("t", [b"new"] * 9)
+    async with Consumer(east.client, group="busy") as busy:
+        await busy.subscribe(["t"])
+        while not (await east.admin.describe_groups(["busy"]))["busy"].members:
+            await regions.sleep(0.1)
+        planned = await regions.operate(failback, config, dry_run=True)
+        assert await east.offset("t", "ahead") == 7
+        assert await regions.operate(failback, config) == planned
+    assert [await east.offset("t", each) for each in ("ahead", "behind", "__mirror.other")] == [2, 1, 7]
+    assert (planned.groups, planned.active_groups) == (["ahead"], ["busy"])
 
 
 @in_two_regions

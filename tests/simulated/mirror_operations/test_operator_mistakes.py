@@ -27,8 +27,8 @@ async def test_a_failback_follows_the_later_failover_even_if_that_one_kept_fewer
         await regions.operate(failback, config)
     await regions.operate(failback, config.reversed())
     await regions.run_link(config)
-    assert await east.values("t") == await west.values("t") == [[b"old", b"east"], [b"old"]]
-    assert (await west.values("t.diverged"))[0][-2:] == [b"plain", b"west"]
+    assert await east.values("t") == await west.values("t") == [[b"old", b"plain", b"east"], [b"old"]]
+    assert (await west.values("t.diverged"))[0] == [b"early", b"late", b"west"]
 
 
 @in_two_regions

@@ -7,7 +7,7 @@ stored. The old source's topics then become mirrors, truncated to the records th
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
@@ -15,8 +15,9 @@ from streamkeep.client import Client
 from streamkeep.mirror.catalog import describe_topics, topics_of_link
 from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
 from streamkeep.mirror.cluster_source import ClusterSource
-from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.config import STATE_PREFIX, LinkConfig
 from streamkeep.mirror.diverged import DivergedWriter, LogReader, find_tail
+from streamkeep.mirror.group_offsets import commit_groups
 from streamkeep.mirror.operations import plans
 from streamkeep.mirror.operations.plans import PartitionChange, Report, change_to, listed
 from streamkeep.mirror.operations.steps import (
@@ -26,6 +27,7 @@ from streamkeep.mirror.operations.steps import (
     end_transactions,
     for_each,
     freeze,
+    groups_with_members,
     offsets_of,
     silently,
     with_retries,
@@ -33,10 +35,11 @@ from streamkeep.mirror.operations.steps import (
 from streamkeep.mirror.source import SourcePartition
 from streamkeep.mirror.state import LinkState, read_checkpoints, read_state, seed_mirrors
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import UnknownTopicError
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnknownTopicError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, TOPIC_MIRROR, MirrorBranch, MirrorCut
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
 
 async def failback(
@@ -75,12 +78,14 @@ class _Plan(NamedTuple):
     over.
 
     `cut` is the truncation that the partition needs, if any. `epoch` is the leader epoch that its last
-    remaining record has in the cluster that took over.
+    remaining record has in the cluster that took over. The two clusters have the same records below
+    `common_end`.
     """
 
     change: PartitionChange
     cut: MirrorCut | None
     epoch: SourceEpoch
+    common_end: int
 
 
 class Demotion:
@@ -120,13 +125,14 @@ class Demotion:
         """
         self._report.topics = [each.name for each in self._old]
         if dry_run:
-            await self._plan(saves=False)
+            await self._rewind_groups(await self._plan(saves=False), dry_run=True)
             return
         self._progress("turning the source's topics into mirrors")
         self._old = await freeze(self._source, self._old, self._config.name, self._destination)
         if aborted := await end_transactions(self._source, self._old, self._progress):
             self._report.warnings.append(f"the open transactions of {listed(aborted)} were aborted")
         planned = await self._plan(saves=True)
+        await self._rewind_groups(planned, dry_run=False)
         cluster_id = (await admin_of(self._destination).describe_cluster()).cluster_id
         seeds, changes = {}, []
         for topic in self._old:
@@ -164,14 +170,17 @@ class Demotion:
             if saves:
                 await writer.save(each, tail, end, label=plans.cut_label("failback", topic))
             # Compaction may have treated a transaction as committed that the failover has aborted.
-            kept = min(common, branch.stable_offset, tail.first_offset)
+            stable = min(common, branch.stable_offset, tail.first_offset)
+            compacted_end = (await source.compacted_end(asked))[1] if stable < end else 0
+            kept = stable if compacted_end > stable or self._may_compact(topic) else common
             cut = MirrorCut(partition=each.partition, offset=kept, kind=CUT_DIVERGED) if kept < end else None
             epoch = SourceEpoch()
             if kept < starts[each]:
                 cut = MirrorCut(partition=each.partition, offset=new_starts[each], kind=CUT_RESTART)
             elif kept > new_starts[each] and saves:
                 epoch = await _last_epoch(new_logs, each, kept)
-            return _Plan(PartitionChange(each, end, common, tail.records), cut, epoch)
+            kept = starts[each] if kept < starts[each] or compacted_end > kept else kept  # an emptied log
+            return _Plan(PartitionChange(each, end, kept, tail.records), cut, epoch, common)
 
         async with (
             aclosing(ClusterSource(self._source, self._config)) as source,
@@ -180,8 +189,64 @@ class Demotion:
             DivergedWriter(logs) as writer,
         ):
             planned = await for_each(self._source, partitions, plan)
-        self._report.partitions = [each.change for each in planned.values()]
+        self._describe(planned)
         return planned
+
+    def _may_compact(self, topic: TopicInfo) -> bool:
+        """Return whether the topic's cleanup policy includes compaction in either cluster."""
+        settings = [*topic.settings, *self._promoted[topic.name].settings]
+        return any(each.name == "cleanup_policy" and "compact" in each.value for each in settings)
+
+    def _describe(self, planned: Mapping[TopicPartition, _Plan]) -> None:
+        self._report.partitions = [each.change for each in planned.values()]
+        if recopied := [each for each, plan in planned.items() if plan.change.kept_offset < plan.common_end]:
+            self._report.warnings.append(
+                f"until the reversed link has caught up, only the destination has some records of "
+                f"{listed(recopied)}: compaction requires copying them again"
+            )
+
+    async def _rewind_groups(self, planned: Mapping[TopicPartition, _Plan], *, dry_run: bool) -> None:
+        """Rewind the source's groups whose offsets would make them skip records of the destination.
+
+        That happens if the source wrote more records than the failover skipped. The reversed link corrects
+        only the groups that it copies from the destination.
+        """
+        first_new = {each: self._first_new_offset(each, plan.common_end) for each, plan in planned.items()}
+        reused = {each: first for each, first in first_new.items() if first < planned[each].change.end_offset}
+        if not reused:
+            return
+        admin, point, report = admin_of(self._source), RestorePoint(), self._report
+        names = [each.group for each in await admin.list_groups() if not each.group.startswith(STATE_PREFIX)]
+        failed: dict[str, StreamkeepError] = {}
+        for group, offsets in (await admin.list_group_offsets(names)).items():
+            if isinstance(offsets, StreamkeepError):
+                failed[group] = offsets
+                continue
+            for each in sorted(offsets.keys() & reused.keys()):
+                if offsets[each].offset > reused[each]:
+                    rewound = point.groups.add(group=group).topics.add(topic=each.topic).partitions.add()
+                    rewound.partition, rewound.offset = each.partition, planned[each].common_end
+                    rewound.metadata = offsets[each].metadata
+        groups = {each.group for each in point.groups}
+        if dry_run:
+            active = await groups_with_members(self._source, groups)
+        else:
+            topics, timeout_s = {each.name: each for each in self._old}, self._source.request_timeout_s
+            active, refused = await commit_groups(self._source, [point], topics, timeout_s=timeout_s)
+            failed |= refused
+        for group, error in sorted(failed.items()):
+            if error.retriable:
+                raise error
+            if not isinstance(error, UnknownGroupError):
+                report.warnings.append(f"the offsets of group {group} could not be set: {error.message}")
+        report.groups, report.active_groups = sorted(groups.difference(active, failed)), sorted(active)
+
+    def _first_new_offset(self, partition: TopicPartition, common_end: int) -> int:
+        """Return the lowest offset at which the destination may have a record that the source lacks."""
+        if common_end < self._branches.get(partition, MirrorBranch()).offset:
+            return common_end
+        promotions = self._promoted[partition.topic].mirror.promotions
+        return next((each.offset for each in promotions if each.partition == partition.partition), common_end)
 
     async def _read_checkpoints(self) -> dict[TopicPartition, MirrorCheckpoint]:
         """Return what the link last knew about the source's leader epochs in each partition."""
