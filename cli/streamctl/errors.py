@@ -131,7 +131,7 @@ _WRITE_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 
 def is_write_error(error: Exception) -> bool:
-    """Return whether writing to stdout failed, which shows as a write error (OSError) that names no file."""
+    """Return whether `error` looks like a failed write to stdout."""
     return isinstance(error, OSError) and error.filename is None and error.errno in _WRITE_ERRORS
 
 

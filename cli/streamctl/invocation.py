@@ -35,10 +35,7 @@ NAMES = "name"
 
 EMPTY = "must not be empty; is a shell variable unset?"
 MAY_BE_EMPTY = frozenset(("form", "null", "rack", "value_pattern", "key_pattern", "header_pattern"))
-"""The command parameters that accept an empty string, which all others reject.
-
-An empty regular expression matches everything, as in grep.
-"""
+"""The only command parameters that accept an empty string."""
 
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -173,7 +170,7 @@ def _option(*names: str, callback: Callable[..., None] = _store, **attributes: A
 
 
 class Seconds(click.FloatRange):
-    """A range of seconds that also rejects `nan`, which float() accepts."""
+    """The click parameter type for a number of seconds. Unlike FloatRange, it rejects `nan`."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         seconds = super().convert(value, param, ctx)

@@ -1,9 +1,7 @@
-"""The stable schemas of `-o json` and `-o yaml`. Fields may be added, but never renamed or removed.
-
-The reference page is generated from them, and a test checks every command against them. `text`, `number` and
-`flag` are JSON's types, and the suffix `?` allows null. A list's single item describes all its items, and a
-key in `<>` stands for any number of keys.
-"""
+"""The stable schemas of `-o json` and `-o yaml` output. Fields may be added, but never renamed or removed."""
+# Notation: `text`, `number` and `flag` are JSON's types, and the suffix `?` allows null. A list holds the
+# schema of its items. A key in `<>` stands for any number of keys. The reference page is generated from these
+# schemas, and a test checks every command against them.
 
 from __future__ import annotations
 
@@ -551,7 +549,7 @@ LINES = {
     "log dump": "One batch per line, or per item in YAML. With --records, its records are under `content`.",
     "coordinator log dump": "One object per line, or per item in YAML. `kind` gives its type.",
 }
-"""Commands that stream their output, one item at a time and without enclosing brackets."""
+"""A description of the output of each command that prints items one by one instead of as a list."""
 
 UNPROMISED = {
     "demo": "The demo's measurements.",

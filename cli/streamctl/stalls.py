@@ -20,8 +20,10 @@ class Stall:
         self._state: tuple[int, ...] = ()
 
     def is_over(self, *state: int) -> bool:
-        """Record the operation's progress as `state`, and return whether the wait for it is over because
-        `state` has not changed for longer than the timeout."""
+        """Return whether to give up waiting, because `state` has stayed the same for longer than the timeout.
+
+        `state` is any measure of the operation's progress.
+        """
         if state != self._state:
             self._state, self._changed_s = state, self._clock.monotonic()
         return self._clock.monotonic() - self._changed_s > self._timeout_s

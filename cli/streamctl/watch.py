@@ -27,7 +27,10 @@ _TO_TOP_AND_CLEAR = "\x1b[H\x1b[J"
 
 
 class WatchedCommand(click.Command):
-    """A command whose `--watch` takes an optional number, and never consumes the next argument."""
+    """A command with a `--watch` option whose interval in seconds is optional.
+
+    In `--watch orders`, "orders" remains an argument of the command.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         end = args.index("--") if "--" in args else len(args)

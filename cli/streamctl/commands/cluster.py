@@ -263,7 +263,7 @@ def _fail_if_unhealthy(found: list[Problem]) -> None:
 def features(invocation: Invocation, /) -> None:
     """Show the feature level, what each level adds, and which processes block the next level.
 
-    `cluster upgrade` raises it.
+    To raise the feature level, run `cluster upgrade`.
     """
     from streamctl.connection import ask
 

@@ -57,8 +57,9 @@ class Ring:
         return [step * self.step_s for step in self._steps(span_s)]
 
     def total(self, keys: Iterable[Key], span_s: int) -> Points:
-        """Return the sum of the series in `keys` at each time step that `times_s` returns. A step in which no
-        series has a value is a gap in the chart.
+        """Return the sum of the series in `keys` at each time step of the last `span_s` seconds.
+
+        A step without any data gives None.
         """
         steps = self._steps(span_s)
         start = steps.start % self.size

@@ -77,7 +77,7 @@ MISSING = Shown("\N{EN DASH}", is_null=True)
 
 
 def state(text: str) -> Shown:
-    """Return a colored cell for a state's name. A state that is not known to be good or bad is a warning."""
+    """Return a table cell that shows a state in color. Unrecognized states get the warning color."""
     return Shown(text, tone=next((tone for tone, words in _STATES.items() if text.startswith(words)), "warn"))
 
 
@@ -134,8 +134,9 @@ class Grid(NamedTuple):
 
 
 class Heading(NamedTuple):
-    """A column's heading. `href` sorts by it, and `order` is its `aria-sort` value if the table is sorted by
-    this column.
+    """A table column's heading, with a link that sorts the table by this column.
+
+    `order` is the heading's `aria-sort` value.
     """
 
     title: str
@@ -171,9 +172,8 @@ def listing(
 ) -> Listing:
     """Sort and paginate a table as the URL's `query` parameters request.
 
-    `name` prefixes those parameters, so that one web page can have several tables. If `show` is given, it
-    formats each row, and the table is not sorted. The headings link to other sort orders only if `path` is
-    given and `show` is not.
+    `name` prefixes those parameters, so that a page can have several tables. Passing a row formatter as
+    `show` disables sorting.
     """
     sort_key, page_key = (f"{name}_{key}" if name else key for key in ("sort", "page"))
     sort, rows = query.get(sort_key, ""), list(table.rows)

@@ -86,7 +86,7 @@ class Section:
         return lambda view: self.route("GET", path)(lambda visit: _show(visit, template, view))
 
     def action(self, path: str) -> Callable[[Action], Handler]:
-        """Add the route to which a form posts a change to the cluster."""
+        """Return a decorator that registers the POST handler for a form that modifies the cluster."""
         return lambda action: self.route("POST", path)(lambda visit: _act(visit, action))
 
     def stream(self, method: str, path: str) -> Callable[[Updates], Handler]:

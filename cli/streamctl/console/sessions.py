@@ -74,7 +74,7 @@ class Session:
     """The outcome of the last action, to show on the next page."""
     scope: Scope = field(default_factory=Scope)
     scope_time_s: float | None = None
-    """The time of the cluster metadata from which this user's visible resources (`scope`) were computed."""
+    """When the cluster snapshot was taken that was last used to compute what this user may see."""
     last_pages: Recent[tuple[float, dict[str, Any]]] = field(default_factory=lambda: Recent(8))
     """The time and data of recent pages by URL, to show while the cluster is unreachable."""
 

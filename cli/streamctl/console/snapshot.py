@@ -21,10 +21,7 @@ from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 MIN_INTERVAL_S = 1.0
 """The minimum time between two polls of the cluster for computing a rate from them."""
 MAX_INTERVAL_S = 90.0
-"""The maximum time between two polls of the cluster for computing a rate from them.
-
-A longer time, as when the machine was suspended, leaves a gap in the charts.
-"""
+"""If two polls of the cluster are further apart than this, the rate charts show a gap."""
 TREND_S = 30.0
 """A group's rates are averaged over this long, because its offsets advance only when it commits."""
 

@@ -59,7 +59,7 @@ class Slots:
 
 @dataclass(slots=True)
 class Console:
-    """The state that all requests share. `cluster` and `principal` are those of the console's credentials."""
+    """The state that all web requests share, including the console's own connection to the cluster."""
 
     options: ConsoleOptions
     port: int
@@ -126,7 +126,10 @@ class Visit:
         return text
 
     def number(self, name: str) -> int | None:
-        """Return a whole number, or None if it was not given. Raises CommandError for any other text."""
+        """Return the request parameter `name` as a whole number, or None if it is empty or absent.
+
+        Raises CommandError if the parameter is not a whole number.
+        """
         text = self.text(name).strip()
         if text and not (text.isascii() and text.isdecimal()):
             raise CommandError(f"{name} must be a whole number, not '{text[:40]}'", ExitCode.USAGE)

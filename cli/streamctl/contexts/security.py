@@ -61,15 +61,12 @@ def _read_pipes(flags: dict[str, str]) -> None:
 
 
 def _merged(sources: Sequence[Mapping[str, str]]) -> dict[str, str]:
-    """Merge the TLS and credential options of several sources, which are given in order of precedence.
+    """Merge the TLS and credential options of several sources. Earlier sources take precedence.
 
-    Each TLS option comes from the first source that has it. The identity, such as a user name or a token,
-    comes from the first source that has one. The password comes from the first source that has one and does
-    not name a different user.
-
-    A password without a user name is kept, unless an earlier source has an identity. Keeping it makes the
-    command fail with an error, instead of silently running under another identity.
+    A password is never combined with a user name if the password's source names a different user.
     """
+    # A password without a user name is kept, unless an earlier source has an identity. The command then
+    # fails, instead of silently running under another identity.
     options = {
         name: value for name, value in ChainMap(*map(dict, sources)).items() if name not in CREDENTIAL_OPTIONS
     }

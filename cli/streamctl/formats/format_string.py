@@ -46,9 +46,7 @@ class FormatError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A format string token such as `%k`: the `%` conversion that formats it as bytes, and the column of the
-    batch that it prints.
-    """
+    """A format string placeholder such as `%k`: which record field it prints, and in what format."""
 
     conversion: bytes
     column: Callable[[Columns], Column]
@@ -106,8 +104,8 @@ _PIECE = re.compile(
 
 
 def _tokens(null: bytes) -> Mapping[str, Token]:
-    """Return the `%x` tokens of format strings, with `%k` and `%s` printing `null` for a null key or
-    value.
+    """Return the format string placeholders by letter. `null` is the text to print for a null key
+    or value.
     """
     columns = {"s": _values(null), "k": _keys(null)}
     return {**TOKENS, **{name: replace(TOKENS[name], column=each) for name, each in columns.items()}}

@@ -57,10 +57,9 @@ class JsonRecord(NamedTuple):
 
 
 class JsonRows:
-    """A RowsReader that parses each line as a JSON record, and skips empty lines.
+    """A RowsReader that parses each non-empty line as a JSON record.
 
-    `now_ms` supplies missing timestamps. `max_record_bytes` limits a record's size in a batch, and
-    `max_headers` its number of headers. `repartition` ignores the partition field.
+    If `repartition` is set, the records' "partition" fields are ignored.
     """
 
     noun = "line"

@@ -34,7 +34,7 @@ def bytes_fields(name: str, value: bytes | None) -> JsonFields:
 
 
 def header_fields(headers: Sequence[tuple[str, bytes]]) -> list[JsonFields]:
-    """Return the headers in the producer's order. A name may occur more than once."""
+    """Convert record headers to a list of JSON objects, keeping their order and any repeated names."""
     return [{"name": name, **bytes_fields("value", value)} for name, value in headers]
 
 
@@ -90,7 +90,7 @@ def _refuse_constant(name: str) -> None:
 
 
 def _decoded(item: bytes | None) -> str | None:
-    """Return the item as JSON text, or None if it is not UTF-8."""
+    """Return a key or value as a JSON string or `null`. Return None if the bytes are not valid UTF-8."""
     if item is None:
         return "null"
     try:

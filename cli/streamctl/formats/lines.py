@@ -95,12 +95,9 @@ class LineReader:
 
 
 class LineRows:
-    """A RowsReader for lines that hold a value or, with a separator, a key and a value.
+    """A RowsReader for lines that hold a value or, with a separator, a key and a value."""
 
-    `max_record_bytes` limits a record's size in a batch. It must exceed the size of the chunks in which the
-    input is read. `crlf` strips a carriage return before the newline. The `without_separator` attribute
-    counts the lines that lacked the separator.
-    """
+    # `max_record_bytes` must exceed the size of the chunks in which the input is read.
 
     noun = "line"
 

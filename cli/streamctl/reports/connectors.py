@@ -46,11 +46,7 @@ class ConnectorStatus:
 
     @property
     def target_state(self) -> str | None:
-        """The state that the user requested for the connector.
-
-        It is None if the connector belonged to a `connect run` process that has ended, because no process
-        would act on the request.
-        """
+        """The state that the user requested, or None if the connector's standalone process has exited."""
         has_ended = self.state == "stopped" and self.entry.wanted == "running"
         return None if has_ended else self.entry.wanted
 

@@ -28,8 +28,10 @@ from streamkeep_proto.v1.groups_pb2 import (
 BUSY_S = 10.0
 """A member is reported if it has been processing the same records for this long."""
 SILENT_S = 5.0
-"""A member is reported after this long without a heartbeat; the SDK sends one every 3 s. Kafka clients choose
-their own interval, so their limit is half of their session timeout."""
+"""An SDK group member is reported as silent after this long without a heartbeat.
+
+Kafka clients are reported after half their session timeout instead.
+"""
 WAIT_S = 1.0
 """A member is reported if it takes this long to release a revoked partition, or holds up a classic group's
 rebalance for this long.

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from streamctl.cluster import Cluster
 
 BEHIND_MS = 60_000
-"""A group is behind if it has yet to read records this old. A small lag is normal between two commits."""
+"""A consumer group is reported as behind once its oldest unread record is this old."""
 
 SAMPLE_INTERVAL_S = 1.0
 

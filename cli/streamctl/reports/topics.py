@@ -197,8 +197,7 @@ def _partition_fields(topic: TopicDescription, partition: PartitionDescription) 
 
 
 def summary_table(topic: TopicDescription) -> Table:
-    """Return the topic's name and id, and its mirror state if it has ever been mirrored, or closed to writes
-    for a move to another cluster."""
+    """Return a table with the topic's name, id and mirroring state, if it has one."""
     info, mirror = topic.info, topic.info.mirror
     if not info.HasField("mirror"):
         return Table(("TOPIC", "ID"), [(info.name, id_text(info.topic_id))])

@@ -36,7 +36,7 @@ class Search:
         self.is_done = self.start in (log_start, end)
 
     def add(self, offsets: Sequence[int]) -> None:
-        """Record the record offsets of the next batch read from the range `start` to `stop`."""
+        """Remember the offsets of the records in a batch that was just read."""
         self._newest.append(offsets)
         self._held += len(offsets)
         while self._held - len(self._newest[0]) >= self._missing:

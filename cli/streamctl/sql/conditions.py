@@ -1,9 +1,9 @@
 """Extracts a query's conditions on `_partition`, `_offset` and `_timestamp` as an Arrow filter.
 
-A topic's columns are inferred from a sample of its records, and the filter chooses that sample. It does not
-affect which rows the query returns. To obtain the filter, the conditions are run alone on an empty table,
-which captures the filter that DuckDB pushes down to it.
+The filter selects the records from which a topic's columns are inferred. It does not affect which rows the
+query returns.
 """
+# To obtain the filter, the conditions are run on an empty table that records what DuckDB pushes down.
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
-"""A DuckDB database in which topics are tables.
-
-A topic is opened when DuckDB reports that a statement names a table that does not exist. DuckDB resolves
-names before it executes anything, so the statement can then simply be tried again.
-"""
+"""A DuckDB database in which topics are tables. A topic is opened when a statement first uses it."""
+# When DuckDB reports a missing table, the topic is opened and the statement is retried. That is safe, because
+# DuckDB resolves names before it executes anything.
 
 from __future__ import annotations
 
@@ -145,10 +143,9 @@ class Session:
                 raise
 
     def _hidden_topics(self, sql: str) -> Iterator[str]:
-        """Yield the topics in a statement whose names DuckDB would mistake for something else.
+        """Yield the topics in `sql` whose names DuckDB would mistake for a file or a system view.
 
-        Topics are normally opened when DuckDB reports a missing table. It would instead take "orders.json"
-        for a file, and pg_class for one of its own views.
+        Examples are "orders.json" and pg_class.
         """
         lowered = sql.lower()
         for topic in self._topics:
@@ -175,13 +172,12 @@ class Session:
                 )
 
     def _open(self, topic: str, sql: str) -> duckdb.DuckDBPyRelation | None:
-        """Create the views through which the SQL statement can read a topic, inferring the topic's columns
-        from its records.
+        """Create the views through which the statement `sql` reads `topic`.
 
-        If the statement's conditions select only a few records, the columns are inferred from just those, and
-        the statement's DuckDB relation is returned. Otherwise, or if the statement does not fit those
-        columns, they are inferred from a sample of the whole topic, and None is returned.
+        Return the statement's DuckDB relation if this method has already built it, or else None.
         """
+        # If the statement selects few records, first try to infer the columns from just those. Otherwise, or
+        # if the statement then fails to bind, sample the whole topic.
         self._check_case(topic, sql)
         table = self._table(topic, expected_filter=record_filter(self._database, sql, topic))
         if table.is_narrow:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def parse_position(text: str, option: str) -> Position:
-    """Parse a single position of the offset grammar. Raises BadParameter."""
+    """Parse one position in a partition, such as an offset or `end`. Raises BadParameter for a range."""
     wanted = _parsed(text, None, option)
     if wanted.stop is not None:
         raise click.BadParameter(f"'{text}' is a range; expected a single position", param_hint=option)

@@ -42,10 +42,8 @@ class Notes(logging.Handler):
 
 @contextmanager
 def showing_sdk_warnings(*, is_debug: bool) -> Iterator[None]:
-    """Show the warnings that the SDK logs or, with `is_debug`, every log record of every logger.
-
-    UserWarnings are suppressed, because commands report the same problems with the line or option.
-    """
+    """Show the SDK's logged warnings inside the `with` block. With `is_debug`, show all logging."""
+    # UserWarnings are suppressed, because commands report the same problems in more detail.
     if is_debug:
         log_to_stderr(logging.DEBUG, "%(asctime)s %(name)s: %(message)s")
         yield

@@ -1,4 +1,4 @@
-"""Configures PyYAML to write what YAML 1.1 and 1.2 parsers both read as the same data as `-o json`."""
+"""Configures PyYAML for `-o yaml`, so that YAML 1.1 and 1.2 parsers read the output identically."""
 
 from __future__ import annotations
 

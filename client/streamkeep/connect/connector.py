@@ -50,17 +50,22 @@ class Connector:
 
 
 class Source(Connector, ABC, Generic[OffsetT]):
-    """A connector that writes records from an external system to topics. Delivery is exactly once if its
-    offsets identify where to resume. Each part of its input (see `parts`) is read by a separate instance."""
+    """A connector that writes records from an external system to topics.
+
+    Delivery is exactly once, provided that the source can resume precisely from a stored offset. The `parts`
+    method can split the input among several instances.
+    """
 
     parallel_parts: ClassVar[int | None] = None
     """How many parts one task reads at a time. A part is a unit of the source with its own offset, as listed
     by the `parts` method. Do not set this if reading a part never ends, because the waiting parts would never
     be read."""
     incremental_offsets: ClassVar[bool] = False
-    """Set this if the source's offset is a large dict, to store only the entries that change. Each batch's
-    offset then holds just the changed entries, with None for a removed one, and so does the offset passed to
-    the `stored` method. The `read` method still receives the whole dict."""
+    """Set this if the source's offset is a large dict, to store only the entries that change.
+
+    Each batch's offset then lists only the changes, with None for a removed entry. The `stored` method
+    receives such changes too, while `read` receives the whole dict.
+    """
 
     async def parts(self) -> Sequence[str]:
         """Return the names of the parts: the units of input that can be read independently, each with its own
@@ -158,8 +163,8 @@ class TransactionalSink(BaseSink):
 
     @abstractmethod
     async def stored_offset(self, partition: Partition) -> int:
-        """Return the offset that the external system stores for this connector (`context.id`) and partition,
-        or 0 if it stores none.
+        """Return this connector's offset for `partition` as stored in the external system, or 0 if there is
+        none.
         """
 
     @abstractmethod

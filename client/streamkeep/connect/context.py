@@ -36,13 +36,11 @@ class Context:
     """The worker's restrictions. Call `check_code(program)` or `checked_file(path)` before using a program or
     path that a setting names."""
     routed: Callable[[str], str] = str
-    """A function that returns the name that a source's topic has after the `route` transforms."""
+    """A function that maps a source's topic name to the final name, after any renaming by transforms."""
     topics: tuple[str, ...] = ()
-    """The topics that a sink's records will come from, as listed in its definition. Empty if the sink has a
-    custom transform, because that can give a record any topic."""
+    """The topics that the sink subscribes to. Empty if a custom transform might rename topics."""
     topic_pattern: str = ""
-    """The pattern that the topics of a sink's records will match. Empty if the sink has a custom transform,
-    because that can give a record any topic."""
+    """The sink's topic subscription pattern. Empty if a custom transform might rename topics."""
     dead_letters: str = ""
     """The topic for rejected records. A sink never reads it, even if it matches the sink's
     `topic_pattern`."""

@@ -34,16 +34,16 @@ class Record:
 
 @dataclass(slots=True)
 class Batch(Generic[OffsetT]):
-    """Records from a source, and the offset from which to resume after them. The offset is any JSON value up
-    to 512 KiB. Both are stored in one transaction, which later batches may share.
+    """Records from a source, and the offset from which to resume after them. Both are committed atomically.
 
-    A batch without records only moves the offset. A `partial` batch is committed together with the next batch
-    that is not partial, which must follow within `transaction_timeout_s`. A partial batch's own offset is
-    ignored. `rejected` lists unreadable input for the dead-letter topic, each item with the reason.
+    The offset is any JSON value up to 512 KiB. `rejected` lists unreadable input for the dead-letter topic,
+    each item with the reason.
 
-    Committing a batch with records and a new offset counts as progress, and resets the task's retry count and
-    backoff. Set `is_preliminary` on a batch that should not count, because it only precedes the work that may
-    be failing.
+    A `partial` batch has its offset ignored, and is committed with the next non-partial batch. That batch
+    must follow within `transaction_timeout_s`.
+
+    Committing records with a new offset resets the task's retry count and backoff, unless the batch sets
+    `is_preliminary`.
     """
 
     records: Sequence[Record]

@@ -154,9 +154,7 @@ def _stack_of(waiting: object) -> Iterator[tuple[str, int]]:
 
 
 class _Killer:
-    """Simulates a crash of a connector task. It runs the task's coroutines one `await` at a time, and stops
-    running them at the first `await` that is not in `spared`. That set holds the points at which earlier runs
-    were crashed, so each run crashes somewhere new."""
+    """Simulates a crash of a connector task at an `await` where no earlier test run has crashed it."""
 
     def __init__(self, spared: set[_Wait], leftovers: AsyncExitStack) -> None:
         self.wait: _Wait | None = None

@@ -87,12 +87,11 @@ def read_instant(value: object, time_format: str | None = None) -> datetime:
 
 
 def read_date(value: object, time_format: str | None = None) -> date:
-    """Parse a date or a date with a time, and return the date as written, without converting to UTC.
+    """Parse a date, or a date with a time, and return the date as written.
 
-    Raises TimeError if the time falls on another day in UTC, because the intended date is then ambiguous. Two
-    cases are exempt: midnight, which is how many programs write a plain date, and a value that matches the
-    `strptime` format `time_format`.
+    Raises TimeError if the date is ambiguous, because the time falls on another day in UTC.
     """
+    # Midnight is how many programs write a plain date, so it is not ambiguous.
     moment = read_time(value, time_format)
     if moment.time() == time() or moment.date() == _in_utc(moment).date():
         return moment.date()

@@ -44,8 +44,9 @@ def count(of: Callable[[V], object] | None = None) -> Aggregate[V]:
 
 
 def total(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
-    """Sum the values, giving 0 if no record has a value. Pass the values' type as `value` if it is not a
-    plain JSON type, for example Decimal.
+    """Sum the values that the function `of` extracts from the records. The sum of no values is 0.
+
+    Pass the values' type as `value` if it is not a plain JSON type, for example Decimal.
     """
     return Aggregate("total", of, lambda inputs, _: sum(inputs), operator.add, _or_zero, _same, value)
 
@@ -68,12 +69,18 @@ def least(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggrega
 
 
 def most(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
-    """Find the maximum value. Pass the values' type as `value` if it is not a plain JSON type."""
+    """Find the maximum of the values that the function `of` extracts from the records.
+
+    Pass the values' type as `value` if it is not a plain JSON type.
+    """
     return Aggregate("most", of, lambda inputs, _: max(inputs), max, _same, _same, value)
 
 
 def first(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
-    """Keep the value with the earliest timestamp. On a tie, the one that arrived first wins."""
+    """Keep the value with the earliest timestamp. On a tie, the one that arrived first wins.
+
+    `of` extracts the value from a record. Pass its type as `value` if it is not a plain JSON type.
+    """
     return Aggregate(
         "first",
         of,

@@ -85,12 +85,9 @@ def codec_of(given: Any) -> Codec:
 
 
 def source_codec(given: Any) -> Codec:
-    """Return the codec for the values of a source topic.
-
-    Before writing a value to a state store, other codecs verify that it would be read back unchanged. This
-    one skips the check, because a value decoded from a topic can be encoded in that format again. It still
-    checks pydantic models, which can exclude or change fields.
-    """
+    """Return the codec for a source topic's values, whose type or format is `given`."""
+    # A value that was decoded from a topic can be encoded again, so skip the round-trip check on state
+    # writes. Pydantic models still need it, because they can exclude or change fields.
     codec = json_codec(Any) if given is Any else codec_of(given)
     if codec.name != "json":
         return replace(codec, encode_state=codec.encode)
@@ -100,7 +97,7 @@ def source_codec(given: Any) -> Codec:
 
 
 def key_codec(given: Any) -> Codec:
-    """Return a key codec, which encodes keys that are equal in the declared type as equal bytes."""
+    """Return a codec for the key type or format `given`. Equal keys are encoded as equal bytes."""
     codec = source_codec(given)
     if codec.name == "bytes":
         return replace(codec, encode=bytes.__bytes__)  # Checks the type without a call in Python.

@@ -85,7 +85,7 @@ class Driver:
         self._run.finish()
 
     def restart(self) -> None:
-        """Start all tasks again from their committed state. As in a real run, this changes no result."""
+        """Simulate an application restart: start all tasks again from their committed state."""
         for spec in self._run.layout.tasks:
             self._run.start(spec)
         # A restarted step has lost its inputs' watermarks, so resend them, as a real run does periodically.

@@ -249,17 +249,18 @@ class Stream(Generic[K, V]):
         name: str = "",
     ) -> Stream[K, W]:
         """Join each record by key with a table or another stream, and drop the records that have no match.
+
         `merge` combines the two values.
 
-        A record is joined with the table row that was valid at the record's event time. To find such rows,
-        each task keeps 32 MiB of superseded rows, and at least those of the last `grace`. If the table is an
-        aggregate, the time used is the event time that the record's partition had reached at that record. A
-        table with `everywhere=True` is always read in its current state, and `on` may compute the key to look
+        With a table, a record matches the row that was valid at the record's event time. An aggregated table
+        is looked up at the record's watermark instead. Each task keeps up to 32 MiB of old rows, or more if
+        needed to cover `grace`.
+
+        A table with `everywhere=True` is always read in its current state. `on` may compute the key to look
         up in it.
 
-        In a join of two streams, records match if their times are at most `within` apart, and both sides are
-        kept for `within` plus `grace`. A result has the left record's headers, followed by the right record's
-        headers that have other names.
+        With a stream, records match if their times are at most `within` apart. Both sides are kept for
+        `within` plus `grace`. A result has both records' headers, and the left record wins if names clash.
         """
         return self._join(other, _join_of("join", merge, other, within, grace), on, value, name)
 
@@ -616,17 +617,15 @@ def _add_sink(graph: Graph, source: Step, topic: str, key: Any, value: Any) -> N
 
 
 def _result_key(source: Step) -> Codec:
-    """Return the codec with which `to` writes keys to an output topic.
-
-    If the stream's keys were never changed by `key_by`, its keys are written as they were read: a Decimal
-    keeps its trailing zeros, and a time keeps its UTC offset.
-    """
+    """Return the codec for the keys that the step `source` writes to an output topic."""
+    # Unless `key_by` changed them, keys are not normalized: they keep trailing zeros and UTC offsets.
     keeps_keys = not source.is_table and all(each.role is not Role.REKEY for each in source.upstream())
     return replace(source.key, encode=encode_sorted) if keeps_keys and source.key.variants else source.key
 
 
 def _state_traits(state_type: Any) -> tuple[str, ...]:
-    """Return a label for each field of the state type. The labels are recorded in the cluster and compared at
-    the next start, to detect a removed or renamed field, whose stored values would be lost.
+    """Return "field <name>" for each field of the state type.
+
+    The next start compares these strings, to detect a removed or renamed field.
     """
     return tuple(f"field {name}" for name in json_codec(state_type).fields)

@@ -1,11 +1,7 @@
-"""JSON with type tags, for storing values that plain JSON would change, such as a Counter, a tuple or
-infinity.
-
-The data is `PREFIX` followed by one JSON value in which every array starts with a tag, as in `["Counter",
-"a", 2]`. The tag for a user's class is not its name, but the place where it occurs in the type that the
-program declares, so the class can be renamed. An enum or NamedTuple in a field declared as its base type,
-such as str or tuple, is identified by its class name. Decoding never imports a module.
-"""
+"""JSON with type tags, for storing values that plain JSON would change, such as a Counter or a tuple."""
+# The data is `PREFIX` and one JSON value, in which every array starts with a tag: `["Counter", "a", 2]`. A
+# user's class is tagged by the path of the field that declares it, so it can be renamed. An undeclared enum
+# or NamedTuple is tagged by its class name. Decoding never imports a module.
 
 from __future__ import annotations
 
@@ -63,8 +59,8 @@ _TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
 _PARSERS = {kind.__name__: parse for kind, (_, parse) in _TEXTS.items()}
 
 _subclasses: dict[str, type] = {}
-"""The enum and NamedTuple classes that were found in stored values although no type declares them, by full
-class name.
+"""The enum and NamedTuple classes seen in state values where a base type such as str was declared,
+by name.
 """
 
 
@@ -192,10 +188,10 @@ class ExactForm:
 
     @cached_property
     def _classes(self) -> dict[str, type]:
-        """Return the enums and the classes with named fields that occur in the declared type, by identifier.
-        An identifier such as `wallet.balance#0` is a field's path plus the class's position among that
-        field's types.
+        """Return the enums and record-like classes used in the declared type, by the tag that they are stored
+        under.
         """
+        # The tag `wallet.balance#0` means the first class in the type of the field `wallet.balance`.
         classes, seen = {}, Counter[str]()
         for path, each in classes_in(self._kind):
             if is_record(each) or issubclass(each, Enum):
@@ -208,7 +204,9 @@ class ExactForm:
         return {each: place for place, each in self._classes.items()}
 
     def encode(self, value: Any) -> bytes:
-        """Encode a value as tagged JSON. Raises StateError, which names the field that cannot be stored."""
+        """Encode a value as JSON that preserves its Python types. Raises StateError if it cannot be
+        stored.
+        """
         try:
             data = PREFIX + msgspec.json.encode(self.pack(value, ""))
             is_restored = identical(value, self.decode(data))
@@ -223,7 +221,9 @@ class ExactForm:
         return data
 
     def decode(self, data: bytes) -> Any:
-        """Decode tagged JSON. Raises ValueError if the data does not fit the declared type."""
+        """Decode a value that `encode` wrote. Raises ValueError if the data does not fit the
+        declared type.
+        """
         try:
             return self._unpack(msgspec.json.decode(data[len(PREFIX) :]))
         except (LookupError, TypeError, AttributeError, ArithmeticError, msgspec.DecodeError) as error:

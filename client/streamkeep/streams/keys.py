@@ -25,7 +25,7 @@ from streamkeep.streams.shapes import classes_in, field_names, fields_of, is_rec
 _CACHED_KEYS = 4096
 _MAX_CACHED_BYTES = 256
 _MAX_PADDING = 64
-"""The most trailing zeros that a Decimal key is written out with. A Decimal with more keeps its exponent."""
+"""A Decimal key such as 1E+3 is serialized as 1000, unless that would need more zeros than this."""
 _MAX_COMPARED_DEPTH = 4
 _SIMPLE_FORMATS: dict[Any, str] = {
     msgspec.inspect.IntType: "int",
@@ -72,13 +72,13 @@ class _Cache(dict[bytes, bytes]):
 
 
 class KeyVariants:
-    """Serializes keys of a type whose equal values can have different JSON. The causes are a Decimal's
-    trailing zeros, a time's UTC offset, and dataclass fields with `compare=False`.
+    """Serializes keys whose equal values can have different JSON, such as the Decimals 1.0 and 1.00.
 
-    Normally zeros are stripped and times converted to UTC, while `compare=False` fields are kept. An
-    application with state from a release that did not normalize keys keeps the zeros and offsets too, because
-    normalizing would move its keys to other partitions.
+    By default, trailing zeros are stripped and times are converted to UTC.
     """
+
+    # Dataclass fields with `compare=False` also cause variants, but are kept. Normalization is off for state
+    # from releases that lacked it, because it would move keys to other partitions.
 
     def __init__(self, kind: Any, decode: Callable[[bytes], Any]) -> None:
         self.uncompared = _uncompared_fields(kind)
@@ -106,11 +106,10 @@ class KeyVariants:
         return self._canonical(data) == data
 
     def keep_as_written(self, stored: Iterable[bytes] | None) -> None:
-        """Stop normalizing keys (stripping trailing zeros and converting times to UTC), because the
-        application's state was stored with keys that were not normalized.
+        """Turn off key normalization, to stay compatible with state that an older release wrote.
 
-        `stored` lists the serialized keys in that state. From now on, a key that equals a stored key is
-        serialized to the same bytes, so that it finds its state. Passing None turns normalization back on.
+        `stored` lists the serialized keys in that state, which keep their exact bytes. None turns
+        normalization back on.
         """
         self._stored = None if stored is None else {self._canonical(key): key for key in stored}
 
@@ -181,8 +180,9 @@ def formats_agree(left: Any, right: Any) -> bool:
 
 
 def _normalized(value: Any) -> Any:
-    """Return the normal form of a value: whole floats as ints, Decimals without trailing zeros, and times
-    with an offset in UTC."""
+    """Normalize a value: convert whole floats to ints, strip Decimals' trailing zeros, and convert aware
+    times to UTC.
+    """
     match value:
         case dict():
             return {key: _normalized(each) for key, each in value.items()}

@@ -36,6 +36,7 @@ class Process(ABC, Generic[K, V, W]):
         return None
 
     def wake(self, after: Duration | None) -> None:
-        """Set the key's timer to `now_ms` plus `after`, replacing any pending timer. None cancels the
-        timer."""
+        """Set this instance's timer to fire `after` from now, replacing any pending timer. None cancels the
+        timer.
+        """
         self.wake_ms = None if after is None else self.now_ms + duration_ms(after, "after", minimum=1)

@@ -41,8 +41,9 @@ def field_names(kind: Any) -> tuple[str, ...]:
 
 
 def fields_of(kind: Any) -> list[Field]:
-    """Return the fields of a class, or an empty list if it has no named fields (see `is_record`) and is not a
-    TypedDict."""
+    """Return the named fields of a class such as a dataclass or TypedDict. Other classes give an
+    empty list.
+    """
     if is_model(kind):
         return [Field(name, each.alias or name, each.annotation) for name, each in kind.model_fields.items()]
     if issubclass(kind, msgspec.Struct):
@@ -56,8 +57,10 @@ def fields_of(kind: Any) -> list[Field]:
 
 
 def classes_in(kind: Any, path: str = "", outer: tuple[type, ...] = ()) -> Iterator[tuple[str, type]]:
-    """Yield each class within a type, with the dotted path of its field. Containers and unions add nothing to
-    a path."""
+    """Yield (field path, class) for every class that the type `kind` uses, recursively.
+
+    `path` and `outer` track the enclosing fields and classes during recursion.
+    """
     kind = getattr(kind, "__value__", None) or getattr(kind, "__supertype__", kind)  # An alias or a NewType.
     origin, arguments = get_origin(kind) or kind, get_args(kind)
     if origin is Literal:

@@ -1,4 +1,4 @@
-"""Converts the durations and points in time that users pass to milliseconds."""
+"""Converts user-supplied durations and times into milliseconds."""
 
 from __future__ import annotations
 

@@ -105,8 +105,9 @@ def _midnights_around(zone: str, utc_day: int) -> list[int]:
 
 
 def sliding(size: Duration) -> WindowSpec:
-    """Define one window for each timestamp of a key. Each window has the length `size`, and ends with that
-    timestamp."""
+    """Define sliding windows: each record ends a window that covers the preceding `size` for the record's
+    key.
+    """
     return WindowSpec("sliding", duration_ms(size, "size", minimum=1))
 
 

@@ -196,9 +196,9 @@ def worker(
 @pass_invocation
 @_connectors()
 def apply(invocation: Invocation, /, *, target: str, no_check: bool) -> None:
-    """Create or change a connector for the workers. It keeps its offsets.
+    """Create or update a connector from a definition file. An updated connector keeps its offsets.
 
-    The file's content is stored in a topic, so secrets have to be ${env:NAME} or ${file:PATH}.
+    The definition is stored in a topic, so write secrets as ${env:NAME} or ${file:PATH}.
     """
     from streamctl.commands.connect import control, definitions
     from streamkeep.connect.settings.factory import Factory
@@ -277,7 +277,7 @@ def verify(
 @pass_invocation
 @_connectors()
 def pause(invocation: Invocation, /, *, target: str) -> None:
-    """Pause a connector's tasks. They stay assigned to their workers, and a `connect run` process waits."""
+    """Pause a connector's tasks. The processes that run them stay up, ready to resume."""
     from streamctl.commands.connect import control
 
     control.set_wanted(invocation, control.name_of(target), "paused")
@@ -328,10 +328,10 @@ def restart(invocation: Invocation, /, *, target: str) -> None:
 @pass_invocation
 @_connectors()
 def delete(invocation: Invocation, /, *, target: str, pairs: tuple[str, ...], force: bool, yes: bool) -> None:
-    """Delete a connector, its offsets, and what it keeps in the external system, such as a replication slot.
+    """Delete a connector, its offsets, and its external resources, such as a replication slot.
 
-    Data that the connector has written is kept. If it was started by `streamctl connect run`, give the same
-    arguments as you gave to that command. Asks for confirmation on a terminal.
+    Data that the connector has written is kept. For a connector started by `streamctl connect run`, repeat
+    that command's arguments. Asks for confirmation on a terminal.
     """
     from streamctl.commands.connect import control
 
@@ -352,7 +352,8 @@ def offsets(
 ) -> None:
     """Show or reset a connector's offsets.
 
-    A reset cleans up as `delete` does and keeps the settings, so everything is copied a second time.
+    A reset also removes the connector's external resources, such as a replication slot. The connector keeps
+    its settings, and copies everything again.
     """
     from streamctl.commands.connect import control, views
 

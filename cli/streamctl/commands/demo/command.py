@@ -95,7 +95,7 @@ def show(invocation: Invocation, outcome: Outcome) -> None:
 
 
 def _tell(outcome: Outcome) -> None:
-    """Print the demo's summary, which follows the table of delays by airline."""
+    """Print the demo's summary, including how the cluster coped with a killed broker."""
     sent, broker_kill = len(outcome.sent), outcome.broker_kill
     click.echo(
         f"\nAfter {broker_kill.sent_before:,} departures, broker {broker_kill.broker} was killed with -9."

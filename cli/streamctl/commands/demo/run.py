@@ -37,8 +37,7 @@ class Outcome:
     joined_s: float | None
     """How long a consumer that joined the demo's running group waited for its first record."""
     read_again: int = 0
-    """The number of records delivered twice, because a group member lost a partition before committing.
-    `read` lists each of them only once."""
+    """The number of records delivered twice, because a consumer lost a partition before committing."""
 
     @property
     def missing(self) -> int:
@@ -47,7 +46,7 @@ class Outcome:
 
     @property
     def surplus(self) -> int:
-        """The number of departures that were read more often than they were sent."""
+        """The number of duplicates among the records that the demo read."""
         return (Counter[bytes | None](self.read) - Counter[bytes | None](self.sent)).total()
 
     @property

@@ -1,4 +1,4 @@
-"""`demo --console`: keeps flights flowing through a cluster, so that the console has something to show."""
+"""Produces sample records for `demo --console`, so that the web console has something to show."""
 
 from __future__ import annotations
 

@@ -96,7 +96,7 @@ class Readers:
         self.read_again = 0
         """The number of records delivered twice, because a member lost a partition before committing."""
         self.first_record_s: float | None = None
-        """How long the consumer that joins the group last waited for its first record."""
+        """How long the newest group member had to wait for its first record."""
         self._client = client
         self._topic = topic
         self._clock = clock

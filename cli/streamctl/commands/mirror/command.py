@@ -91,10 +91,11 @@ def list_(invocation: Invocation, /, *, watch_s: float | None) -> None:
 def status(invocation: Invocation, /, *, name: str, max_lag_s: float | None, watch_s: float | None) -> None:
     """Show a mirror link's topics, lag and errors. Connect to the cluster that the link copies to.
 
-    LAG is the age of the latest restore point: a moment up to which all the source's records have been
-    copied. A failover loses nothing older. LAG keeps growing while the link is stopped. HOLES counts the
-    times that the source deleted records before they were copied. CUTS counts the times that a mirror topic
-    was truncated or copied again.
+    Records older than LAG have all been copied, and would survive a failover. LAG keeps growing while the
+    link is stopped.
+
+    HOLES counts how often the source deleted records before they were copied. CUTS counts how often a mirror
+    topic was truncated or had to start over.
     """
     from streamctl.reports.mirrors import status_fields, status_tables
 

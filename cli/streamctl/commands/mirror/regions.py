@@ -1,4 +1,4 @@
-"""The subcommands of `streamctl mirror` that move producers between the two clusters of a mirror link."""
+"""The `streamctl mirror` subcommands that switch which of two mirrored clusters accepts writes."""
 
 from __future__ import annotations
 

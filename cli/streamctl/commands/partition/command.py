@@ -182,7 +182,7 @@ def verify(invocation: Invocation, /, *, topics: tuple[str, ...]) -> None:
     It compares the SHA-256 of each replica from the highest log start offset to the lowest high watermark.
     The exit code is 1 if any replicas differ, and 4 if a broker is unreachable. Writes are not blocked.
 
-    A damaged replica is copied again from the others. It is reported even if it ends up identical.
+    A broker that finds its replica damaged repairs it from the others. The damage is still reported.
     """
     from streamctl.commands.partition.verified import show_verified
     from streamctl.connection import ask

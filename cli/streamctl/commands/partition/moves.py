@@ -64,11 +64,9 @@ async def until_all_moved(
     *,
     wanted: Iterable[tuple[str, int]] = (),
 ) -> None:
-    """Wait for the partition reassignments in `moves`, and for any already running in the `wanted`
-    partitions.
+    """Wait until the reassignments in `moves` are complete, and no partition in `wanted` is still moving.
 
-    --timeout limits how long they may make no progress. On Ctrl-C, tell the user that the reassignments
-    continue.
+    The wait fails if there is no progress for --timeout. Ctrl-C ends only the wait.
     """
     begun = {(move.outcome.topic, move.outcome.partition) for move in moves if move.error is None}
     refused = {(move.outcome.topic, move.outcome.partition) for move in moves} - begun

@@ -88,13 +88,11 @@ async def resize(
 async def all_outcomes(
     ask: Callable[[], Awaitable[Sequence[ReassignmentOutcome]]], *, validate_only: bool
 ) -> list[ReassignmentOutcome]:
-    """Call `ask`, which sends a reassignment request, until all partitions have been handled.
+    """Call `ask` repeatedly to reassign partitions, and return each partition's final outcome.
 
-    One request moves at most 1000 partitions. The calls stop early if every move in a response failed. With
-    `validate_only`, there is only one call.
-
-    Returns the latest outcome of each partition, because a failed move is reported again in every response.
+    Each call moves at most 1000 partitions. With `validate_only`, there is only one call.
     """
+    # A failed move is reported again in every response, so outcomes are keyed by partition.
     outcomes: dict[tuple[str, int], ReassignmentOutcome] = {}
     while True:
         some = await ask()

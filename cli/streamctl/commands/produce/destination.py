@@ -133,11 +133,8 @@ def targets_of(rows: Rows, topic: str | None, partition: int | None) -> list[Tar
 
 
 def group_by_target(targets: Sequence[Target], indexes: Iterable[int]) -> list[tuple[Target, list[int]]]:
-    """Group the records at these indexes by their topic and partition, keeping each partition's order.
-
-    A record that names no partition could end up in any of them. It is therefore never reordered relative to
-    a record that does name a partition.
-    """
+    """Group the records at `indexes` by topic and partition, preserving the order within each partition."""
+    # A record without a partition could land in any, so it must not pass a record that names one.
     sent: list[tuple[Target, list[int]]] = []
     for _, run in groupby(indexes, key=lambda index: targets[index].partition is None):
         by_target: dict[Target, list[int]] = {}

@@ -24,7 +24,7 @@ _TYPED_WHOLE = "the whole input is one record; press Ctrl-D to finish"
 
 @dataclass(frozen=True, slots=True)
 class ProduceOptions:
-    """The options of `produce`, under their parameter names. Without `topic`, each line names its own."""
+    """The options of `streamctl produce`. If `topic` is unset, each input line must name a topic."""
 
     topic: str | None
     key: bytes | None

@@ -41,11 +41,9 @@ class _Read(NamedTuple):
 
 
 class RecordSender:
-    """Sends the records of one input. Nothing else may use `producer` meanwhile.
+    """Sends the records of one input, such as a file. It needs exclusive use of its producer.
 
-    The counts `acknowledged` and `skipped` remain valid if sending fails partway. `skip_bad` skips lines that
-    cannot be sent. `retention` warns about records that will expire immediately. `advance` reports progress,
-    in bytes of input.
+    Its counts of acknowledged and skipped records remain valid if sending fails partway.
     """
 
     def __init__(

@@ -91,7 +91,7 @@ def queue() -> None:
 @cluster_options
 @pass_invocation
 def create(invocation: Invocation, /, *, name: str, start: str, **definition: Any) -> None:
-    """Create a queue on a topic. A worker does this too, but always begins at the start of the topic.
+    """Create a queue on a topic. Without this command, the first worker creates it with `--start start`.
 
     \b
     streamctl queue create senders --topic webhooks

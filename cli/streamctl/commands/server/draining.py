@@ -94,7 +94,10 @@ def _check(broker_id: int, outcomes: list[ReassignmentOutcome]) -> None:
 
 
 async def until_fenced(cluster: Cluster, broker_id: int, *, timeout_s: float) -> None:
-    """Wait until the broker has stopped. Raises CommandError if it is still running after `timeout_s`."""
+    """Wait until the broker is fenced, which shows that it has stopped.
+
+    Raises CommandError after `timeout_s`.
+    """
     stall = Stall(timeout_s)
     while not (await find_broker(cluster, broker_id)).fenced:
         if stall.is_over():

@@ -177,10 +177,8 @@ class _BackwardScan:
         self._matches[batch.partition] = heapq.nlargest(PAGE_RECORDS + 1, rows, key=lambda row: row.offset)
 
     def found(self, notes: list[str], *, is_done: bool = False) -> Found:
-        """Return the matches so far, with the partitions merged by timestamp.
-
-        Each partition's records stay in offset order, so that moving to the next page never skips a record.
-        """
+        """Return a page of the records that have matched so far, newest first. `notes` are shown with it."""
+        # Merging keeps each partition's offset order, so that paging never skips a record.
         merged = heapq.merge(*self._matches.values(), key=lambda row: row.timestamp_ms, reverse=True)
         rows = list(islice(merged, PAGE_RECORDS))
         older = {each: span.stop for each, span in self._spans.items()} | {

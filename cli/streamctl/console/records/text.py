@@ -45,7 +45,10 @@ def formats_of(data: bytes) -> list[str]:
 
 
 def formatted(data: bytes, form: str) -> tuple[list[Token], int]:
-    """Format a key or value as text, JSON or hex. Return the result, and how many of the bytes it covers."""
+    """Format a key or value as text, JSON or hex. Return the result and the number of bytes shown.
+
+    Long text and hex are truncated.
+    """
     if form == "json":
         return list(_json_tokens(data.decode())), len(data)
     shown = data[: MAX_HEX_BYTES if form == "hex" else MAX_TEXT_BYTES]

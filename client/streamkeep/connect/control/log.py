@@ -38,8 +38,9 @@ class ControlLog:
         self._is_assigned = False
 
     async def catch_up(self) -> None:
-        """Update `state` with all records written before this call. If the topic does not exist, it stays
-        empty."""
+        """Read the control topic to its end, and update the `state` attribute. Do nothing if the topic is
+        missing.
+        """
         if not self._is_assigned:
             if not await topic_exists(self.client, CONTROL_TOPIC):
                 return
@@ -59,8 +60,7 @@ class ControlLog:
         await self._loader.close()
 
     async def warn_if_hidden(self) -> None:
-        """Log a warning if the control topic may be invisible for lack of access, so that the user does not
-        conclude that there are no connectors."""
+        """Log a warning if ACLs may be hiding the topic that lists the connectors."""
         if not self._is_assigned and await may_be_hidden(Admin(self.client), CONTROL_TOPIC):
             await self.catch_up()  # Another process may have just created it.
             if not self._is_assigned:

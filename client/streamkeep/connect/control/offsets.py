@@ -1,9 +1,7 @@
-"""Stores connectors' offsets in the offsets topic.
-
-A record's key is `<id>/<part>`: the connector's id and a part of its input. An offset that is stored as
-separately updated entries uses `<id>/<part>/<entry>`. Part and entry are percent-encoded, and values are
-JSON. All keys of a connector are in one partition.
-"""
+"""Stores connectors' offsets as JSON in the offsets topic."""
+# A record's key is `<connector id>/<part>`, where a part is like a source partition in Kafka Connect. A dict
+# offset that is stored entry by entry uses `<connector id>/<part>/<entry>`. Part and entry are
+# percent-encoded. All keys of a connector are in one partition.
 
 from __future__ import annotations
 
@@ -27,9 +25,8 @@ from streamkeep_common.limits import KIB, MAX_TRANSACTIONAL_ID
 MAX_OFFSET_BYTES = 512 * KIB
 
 OffsetKey = tuple[str, ...]
-"""The key of a source's stored offset: `(part,)`, where `part` names a part of the source's input.
-
-It is `(part, entry)` if the offset is a dict whose entries are stored separately.
+"""Identifies a stored source offset: `(source partition,)`, or `(source partition, dict key)` for one entry
+of a dict offset.
 """
 
 
@@ -54,11 +51,10 @@ class OffsetStore:
     ) -> dict[OffsetKey, Any]:
         """Return the connector's stored offsets by key.
 
-        Connectors share partitions of the offsets topic, so another connector's open transaction can hide
-        this connector's latest commit. With `wait`, the call waits for that transaction to end. Without it,
-        the result may be outdated. Sinks store offsets without transactions, so they can read uncommitted and
-        never wait.
+        With `wait`, first wait for open transactions in the offsets topic. Without it, the result may be
+        outdated.
         """
+        # Connectors share partitions, so another connector's open transaction can hide our latest commit.
         prefix = f"{self._id}/".encode()
         found = await load(self._client, self._partition, prefix=prefix, wait=wait, isolation=isolation)
         return {_parse_key(key): json.loads(value) for key, value in found.items()}

@@ -54,9 +54,9 @@ async def register(
 
 
 async def change(log: ControlLog, entry: Entry, wanted: Wanted) -> Entry:
-    """Set the connector's desired state, such as paused, and return its updated record in the control topic.
+    """Set the desired state of the connector `entry`, such as paused, and return the updated entry.
 
-    Its tasks restart even if the state is the same.
+    The connector's tasks restart even if the state is unchanged.
     """
     name = entry.definition.name
     if entry.needs_cleanup and wanted not in (entry.wanted, "deleting"):

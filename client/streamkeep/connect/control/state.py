@@ -44,11 +44,10 @@ class Entry(Struct, frozen=True, kw_only=True):
     wanted: Wanted = "running"
     version: int = 1
     runner: str = ""
-    """The name of the standalone process (`streamctl connect run`) that runs the connector, or empty if
-    workers run it. The `[config]` table of a standalone connector is not stored."""
+    """The name of the `streamctl connect run` process that runs the connector, or empty if workers run it."""
     has_delete_hook: bool = True
     next_id: str = ""
-    """The id that the connector gets when a reset of its offsets is complete."""
+    """The connector's id after a pending offset reset. Offsets are stored by id, so a new id has none."""
 
     @property
     def key(self) -> str:
@@ -139,11 +138,8 @@ class ControlState:
                 _put(self._cleaned, connector_id, value, bool)
 
     def entry(self, name: str) -> Entry | None:
-        """Return the connector with this name, or None if there is none or its deletion is complete.
-
-        Offsets are stored under a connector's id, so an offset reset replaces the id. Once the reset is
-        complete, the connector is returned stopped and with its new id.
-        """
+        """Return the connector with this name, or None if it does not exist or has been deleted."""
+        # Offsets are stored by connector id, so a completed offset reset gives the connector a new id.
         entry = self._entries.get(name)
         if entry is None or entry.id not in self._cleaned:
             return entry

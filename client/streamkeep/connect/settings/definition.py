@@ -48,7 +48,7 @@ class Definition:
     topic_pattern: Annotated[str, Meta(max_length=MAX_TOPIC_PATTERN)] = ""
     """A sink also reads the topics whose whole name matches this regular expression."""
     processes: Annotated[int, Meta(ge=1, le=256)] = 1
-    """The number of tasks. They share a source's parts or a sink's partitions."""
+    """The number of tasks among which the connector's input is divided. Each task is a process."""
     process: Literal["own", "shared"] = "own"
     """Whether each task runs in its own process or shares the worker's process."""
     dead_letters: str = ""
@@ -63,7 +63,9 @@ class Definition:
     """A sink task loses its partitions if it sends no heartbeat for this long, as when it blocks its event
     loop."""
     on_data_loss: Literal["refuse", "skip"] = "refuse"
-    """What a sink does if retention has deleted records that it has not written."""
+    """Whether a sink fails (`refuse`) or continues (`skip`) if records expire before it has
+    processed them.
+    """
     new_topics: NewTopics = field(default_factory=NewTopics)
     """The settings of the topics that the connector creates."""
     config: dict[str, Any] = field(default_factory=dict, repr=False)

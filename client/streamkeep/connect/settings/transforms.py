@@ -117,7 +117,7 @@ class Route:
     topic: str
     """The new topic name, in which `\\1` stands for the first group of `pattern`."""
     pattern: str = "(.*)"
-    """Only topics whose whole name matches this regular expression are changed."""
+    """A regular expression. A topic is renamed only if its whole name matches."""
 
     def __post_init__(self) -> None:
         try:

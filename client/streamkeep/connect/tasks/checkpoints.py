@@ -1,11 +1,8 @@
-"""Backs up a sink's committed offsets and their metadata in Connect's offsets topic.
-
-A consumer group's offsets expire if it has no members for long enough, and the sink would then write
-everything again. A backup is used only if the group has no offset for the partition.
-
-Writes of backups are not fenced. So that a zombie task cannot overwrite a newer backup, each run writes under
-its own key, and readers take the highest offset.
+"""Backs up a sink's committed offsets in Connect's offsets topic, in case its consumer group's offsets
+expire.
 """
+# Backups are not fenced. So that a zombie task cannot overwrite a newer backup, each start of a task writes
+# under its own key, and readers take the highest offset.
 
 from __future__ import annotations
 
@@ -48,8 +45,7 @@ class Checkpoints:
         }
 
     async def send(self, producer: Producer, partition: Partition, checkpoint: Checkpoint) -> Deliveries:
-        """Produce a backup record of `checkpoint`, an offset that the sink's consumer group has committed.
-        Also produce tombstones for the partition's backups from earlier runs."""
+        """Back up `checkpoint`, the sink's committed offset for `partition`, and delete the older backups."""
         key = (_PREFIX, *map(str, partition), self._run_id)
         replaced = dict.fromkeys(self._found.pop(partition, {}).keys() - {key})
         return await self._store.send(producer, {key: msgspec.to_builtins(checkpoint), **replaced})

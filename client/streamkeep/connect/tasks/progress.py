@@ -24,18 +24,17 @@ _MAX_RETRY_AFTER_S = 3_600.0
 
 
 class Progress:
-    """Tracks the state, counters and retries of a sink's task, or of one part of a source. `status` may be
-    called from another thread, to report on a task that blocks its event loop."""
+    """Tracks the state, counters and retries of a sink task or a source reader.
+
+    The `status` method may be called from another thread.
+    """
 
     def __init__(self, context: Context, part: str = "") -> None:
         self.context = context
         self.offset: object = None
         self.records = self.bytes = self.rejected = self.attempts = 0
         self.lag: int | None = None
-        """A sink's lag in records.
-
-        It includes records that are waiting for a batch to fill, so it is not used to detect a stall.
-        """
+        """A sink's lag in records, including those that it has buffered but not yet written."""
         self.is_busy = True
         """Whether the task is starting or has something to write."""
         self.failed_partition: object = None
@@ -61,10 +60,9 @@ class Progress:
     def committed(self, *, has_advanced: bool) -> None:
         """Note that the task has committed, and reset its retry count and backoff if it has recovered.
 
-        After a failure, the task counts as recovered only if the commit made progress (`has_advanced`) or the
-        task has stayed up for a while. A task that keeps failing on one record may still commit the same
-        offset in every attempt.
+        `has_advanced` says whether the commit made progress.
         """
+        # A commit alone proves nothing: a task stuck on one record may commit the same offset every time.
         if has_advanced or not self.attempts or self._has_recovered():
             self.succeeded()
         else:

@@ -31,11 +31,8 @@ _NOT_CAUSED_BY_RECORDS = (Refused, Unavailable, OSError, MemoryError, Streamkeep
 _PERMANENT = (Refused, Rejected, InvalidSettingError, UnknownSettingError)
 
 _stopping: WeakSet[asyncio.Task[None]] = WeakSet()
-"""The asyncio tasks that `stop_tasks` is cancelling.
-
-`Task.cancelling()` cannot identify them, because before Python 3.13 a connector's failed TaskGroup can leave
-it above zero.
-"""
+"""The asyncio tasks that `stop_tasks` is cancelling."""
+# Before Python 3.13, `Task.cancelling()` can also be nonzero after a TaskGroup has failed.
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -223,12 +223,11 @@ class SinkRun:
 
 
 async def _store_layout(runtime: Runtime, factory: Factory) -> str:
-    """Save a file-writing sink's `layout_settings` and transforms to the offsets topic, and return their
-    hash. Together they determine the names and contents of the files. Secrets are saved only as placeholders.
+    """Save the sink settings and transforms that determine its files' names and contents. Return their hash.
 
-    The hash is committed in the offset metadata. After a crash it lets the task repeat an interrupted write
-    with the same settings, even if the connector has been changed since.
+    After a crash, the hash is used to look them up and repeat the interrupted write.
     """
+    # Secrets are saved only as placeholders.
     names, definition = _layout_settings(factory), factory.definition
     config = {name: value for name, value in definition.config.items() if name in names}
     layout = {"config": config, "transform": definition.transform}
@@ -238,9 +237,10 @@ async def _store_layout(runtime: Runtime, factory: Factory) -> str:
 
 
 async def _with_layout(runtime: Runtime, factory: Factory, digest: str) -> Factory:
-    """Return a connector factory for repeating a sink's interrupted write, so that it produces the same
-    files. The transforms, and the settings that affect file names and contents, are restored from the copy
-    saved under the hash `digest`. All other settings have their current values."""
+    """Return a connector factory with the file settings and transforms that an interrupted write used.
+
+    `digest` is the hash under which they were saved in the offsets topic.
+    """
     layout = (await runtime.offsets.read(isolation="read_uncommitted")).get((_LAYOUTS, digest))
     if layout is None:
         raise Refused(

@@ -50,9 +50,9 @@ class PartitionBuffer:
         """
         self.start = self.end = self.bytes = 0
         self.plan: SinkMetadata | None = None
-        """The committed metadata of a write that an earlier task began but did not finish, or None.
+        """Describes the offset range that an earlier task left half written, or is None.
 
-        That exact range of offsets must be written again first.
+        Exactly that range must be written again first.
         """
         self.records: list[Record] = []
         self.since_s = 0.0

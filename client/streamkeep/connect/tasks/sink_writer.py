@@ -63,10 +63,9 @@ class SinkWriter:
             await self.sink.write(records)
 
     async def _recover(self, failures: int) -> None:
-        """Close and reopen the sink after its call has failed `failures` times. After the last allowed
-        failure, also run the sink's `check`, which raises if the connection or permissions are at fault. Such
-        a fault would otherwise send every record to the dead-letter topic.
-        """
+        """Close and reopen the sink after it has failed `failures` times in a row."""
+        # On the last try, check the connection and permissions, so that a broken setup does not send every
+        # record to the dead-letter topic.
         context = self._progress.context
         await self.aclose()
         if failures == TRIES:

@@ -1,6 +1,4 @@
-"""Reads one part of a source's input (like a source partition in Kafka Connect), and commits its records and
-offsets together.
-"""
+"""Reads one source partition, and commits its records and offsets together."""
 
 from __future__ import annotations
 
@@ -214,11 +212,10 @@ class ReadAhead:
                 await batches.aclose()
 
     async def take(self) -> list[Batch[Any]]:
-        """Wait for batches from the source, then remove and return the buffered ones.
-
-        Batches at the end that are marked `partial` must commit with a later batch, so they stay in the
-        buffer unless it holds nothing else. Return an empty list when the source has ended.
+        """Wait for batches from the source, and remove and return them. An empty list means the source has
+        ended.
         """
+        # Leave trailing partial batches for the next call, unless there is nothing else to return.
         while not self._batches and not self._has_ended:
             self._filled.clear()
             await self._filled.wait()

@@ -159,11 +159,8 @@ class Comparison:
 async def _pages(
     client: Client, consumer: Consumer, ends: Offsets
 ) -> AsyncGenerator[dict[TopicPartition, list[Record]]]:
-    """Read the topics up to the offsets `ends`, and yield the records in pages, grouped by partition.
-
-    It then reads on, once, to the current end offsets. Compaction may have removed a record before it was
-    read, and the newer record that replaced it lies beyond `ends`.
-    """
+    """Yield the topics' records in pages, grouped by partition, reading at least up to the offsets `ends`."""
+    # Compaction may replace an unread record by one beyond `ends`, so a second pass reads to the new end.
     page: dict[TopicPartition, list[Record]] = {}
     count = size = 0
     for _ in range(2):

@@ -51,15 +51,13 @@ class Mismatch(NamedTuple):
     in_table: bool
     in_topic: bool
     is_settled: bool
-    """Whether the difference is certain.
-
-    It is uncertain if the key has records newer than the table snapshot, because compaction may then have
-    removed the record that matches the row.
-    """
+    """Whether the mismatch is certain. It is not if the key got new records after the table was read."""
 
     def kind(self, *, table_is_copy: bool) -> Kind:
-        """Return "stale" if the table and the topic both have the key, "extra" if only the connector's output
-        has it, and "missing" if only its input does. `table_is_copy` means that the table is the output."""
+        """Classify the mismatch: the key is "missing" from the copy, "extra" in the copy, or "stale" there.
+
+        The copy is the table if `table_is_copy` is true, and otherwise the topic.
+        """
         if self.in_table and self.in_topic:
             return "stale"
         return "extra" if self.in_table == table_is_copy else "missing"
@@ -79,9 +77,7 @@ def agrees(in_table: Digest, in_topic: Digest) -> bool:
 
 
 class Ledger:
-    """A temporary SQLite database in which `verify` collects row hashes by key. It holds those of the table
-    snapshot, of the records written before the snapshot, and of the records written after it.
-    """
+    """A temporary SQLite database of row hashes by key, used to compare a table with a topic."""
 
     def __init__(self) -> None:
         self._database = sqlite3.connect("")  # Without a name, SQLite deletes the file when it is closed.
@@ -101,13 +97,12 @@ class Ledger:
         self._database.executemany(_APPLY, records)
 
     def add_later_records(self, records: Iterable[tuple[bytes, Digest]]) -> None:
-        """Store the key and hash of topic records that may be newer than the snapshot of the table being
-        compared. A row that matches one of them is not reported as a mismatch."""
+        """Store the keys and hashes of records that may have been produced after the table was read."""
         self._database.executemany("insert or ignore into later_records values (?, ?)", records)
 
     def mismatches(self) -> Iterator[Mismatch]:
-        """Yield the keys for which the table and the topic disagree. A key agrees if its row in the table's
-        snapshot matches the key's last topic record before that snapshot, or any record after it."""
+        """Yield the keys for which the table and the topic disagree."""
+        # A row agrees if it matches the key's latest record when the table was read, or any newer record.
         for key, in_table, in_topic, matches_later in self._database.execute(_MISMATCHES):
             if not matches_later:
                 yield Mismatch(key, in_table != DELETED, in_topic != DELETED, matches_later is None)

@@ -16,7 +16,7 @@ Rows: TypeAlias = Sequence[tuple[bytes, Digest]]
 
 
 class Change(NamedTuple):
-    """A record, with the key and hash of the table row that it should produce."""
+    """A topic record, with the key and hash of the database row that is expected to match it."""
 
     key: bytes
     digest: Digest
@@ -36,7 +36,7 @@ class ComparedTable(ABC):
     The snapshot reflects at least the records before these offsets.
     """
     notes: Sequence[str] = ()
-    """Notes for the user about anything in the table's setup that may explain differences."""
+    """Hints for the user on why the table may differ from the topic."""
 
     @abstractmethod
     def scan(self, ends: Offsets) -> AsyncGenerator[Rows]:

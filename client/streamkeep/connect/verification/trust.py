@@ -18,13 +18,12 @@ _ONE_REFERENCE = re.compile(r"\$\{\w+:[^}]*\}")
 
 
 def is_harmless(definition: Definition) -> bool:
-    """Return whether a connector definition from the control topic is safe to run on this machine.
+    """Return whether a connector definition from the cluster is safe to run on this machine.
 
-    It must use an installed connector and only built-in transforms, so that it cannot run its own code.
-
-    It must also be unable to send a local secret to a host of its choice. The whole database address must
-    therefore be one placeholder for a local value, such as `${env:URL}`, and no other setting may have one.
+    A safe definition can neither run custom code nor send local secrets to a host of its choice.
     """
+    # The database address must be a single placeholder such as `${env:URL}`, and the only one in the
+    # settings.
     given = definition.transform
     transforms = [given] if isinstance(given, str | dict) else given
     kinds = [each if isinstance(each, str) else str(each.get("type")) for each in transforms]

@@ -26,11 +26,8 @@ PING, STOP = b'"ping"', b'"stop"'
 _PING_INTERVAL_S = 0.25
 _START_S = 60.0
 _SILENT_LEASES = 3
-"""The worker kills a child process that has not replied for this many times the child's ping timeout
-(`lease_s`).
-
-The worker waits longer than the child does, because a library may hold the child's GIL for seconds.
-"""
+"""The worker kills a task's process after this many heartbeat timeouts (`lease_s`) without a reply."""
+# One timeout is too short, because a library may hold that process's GIL for seconds.
 
 
 class Launch(msgspec.Struct, frozen=True):
@@ -112,8 +109,7 @@ class TaskProcess:
             message, timeout_s = PING, _SILENT_LEASES * self._launch.lease_s
 
     def _note_progress(self, statuses: list[Status]) -> None:
-        """Reset the restart backoff if the child has written records and reached new offsets. A child that
-        only repeats its predecessor's writes has made no progress."""
+        """Reset the restart backoff if the task's process has written records and reached new offsets."""
         offsets = [each.offset for each in statuses]
         if any(each.records for each in statuses) and offsets != self._offsets:
             self._offsets = offsets

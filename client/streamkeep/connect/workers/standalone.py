@@ -1,7 +1,5 @@
-"""Standalone mode: runs, checks and cleans up one connector without workers.
-
-The connector's code and settings come from the caller. Only its id and desired state are read from the
-control topic.
+"""Runs, checks and cleans up a single connector in the calling process, like Kafka Connect's
+standalone mode.
 """
 
 from __future__ import annotations
@@ -114,17 +112,17 @@ class Standalone:
 
 
 async def register_standalone(log: ControlLog, definition: Definition, runner: str) -> Entry:
-    """Register a connector in the control topic as run by the `streamctl connect run` process named `runner`.
-    The connector's `[config]` table is not stored there, so that table may contain literal secrets.
+    """Record in the cluster that the `streamctl connect run` process named `runner` runs this connector.
+
+    The connector's settings are left out, because they may contain secrets.
     """
     stored = replace(definition, config={}, transform=())
     return await register(log, stored, runner=runner, has_delete_hook=Factory(definition).has_delete_hook)
 
 
 def check_runtime(log: ControlLog, definition: Definition) -> Runtime:
-    """Return the Runtime (a task's client and identity) in which to validate `definition` without running it.
-    If a connector with the definition's name exists, its id is used, so that the validation recognizes what
-    that connector has created in the external system."""
+    """Return a Runtime for validating `definition` without running the connector."""
+    # Reuse an existing connector's id, so that validation recognizes the external resources that it created.
     entry = log.state.entry(definition.name)
     return Runtime(log.client, Job(id=entry.id if entry else new_id(log), definition=definition))
 

@@ -45,10 +45,9 @@ class Columns(Struct):
     None if every record still has the same index as there.
     """
     timestamps: Sequence[int] | None = None
-    """The timestamps of the records as they were fetched.
+    """The records' original timestamps, which serve as the event time of tombstones.
 
-    They are kept only for a table that extracts event time from its values, because a tombstone has no value
-    and uses its timestamp instead.
+    They are kept only for a table whose event time otherwise comes from the record values.
     """
 
     def __len__(self) -> int:

@@ -132,8 +132,9 @@ class Source(Input):
         self.emit_watermark(Watermark(self.time))
 
     def advance_idle_time(self, elapsed_ms: int) -> None:
-        """Record that the partition has had nothing to read for another `elapsed_ms`, and emit its watermark.
-        After `idle_after` without a record, the partition is idle and its watermark advances with the clock.
+        """Note that the partition has had no records for another `elapsed_ms`, and emit its watermark.
+
+        Once the partition counts as idle, the watermark advances with the clock.
         """
         self.silent_ms += elapsed_ms
         idle_after_ms = self.context.environment.options.idle_after_ms

@@ -76,16 +76,14 @@ class GlobalLookup(Operator):
 
 
 class TableLookup(StatefulOperator):
-    """Joins each record of a stream (side 0) with the table row (side 1) that was valid at the record's time.
+    """Joins each stream record with the table row that was valid at the record's time.
 
-    The operator keeps old versions of rows, and drops the oldest when they exceed `MAX_HISTORY_BYTES`. A
-    record that is older than the remaining history is joined with the table as it was when that history
-    begins.
-
-    If the table is an aggregate, versions are stored and looked up by watermark (the event time that the
-    input had reached) instead of by their own time. Watermarks never decrease, so an old version can be
-    dropped as soon as the stream has passed it.
+    Old row versions are kept up to a size limit. A record older than all of them sees the oldest table state
+    that remains.
     """
+
+    # The stream is side 0, and the table is side 1. An aggregated table's versions are stored and looked up
+    # by watermark. Watermarks never decrease, so a version can be dropped once the stream has passed it.
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(list[Version]))
@@ -97,16 +95,14 @@ class TableLookup(StatefulOperator):
         self._is_aggregate = not all(each.is_table for each in feeding)
         self._is_joined = any(each.role is Role.TABLE_JOIN for each in feeding)
         self.table_steps = [] if self._is_aggregate else feeding
-        """The steps that produce the table side of the join, whose input the task reads ahead of the stream.
+        """The steps that produce the join's table. Their input is read before the stream's.
 
-        Empty if the table comes from an aggregation, which is not read ahead.
+        Empty if the table is an aggregate.
         """
         self.watermark_dated = NO_TIME
-        """The time up to which stored table rows may carry a watermark as their timestamp.
-
-        Older Streamkeep releases stored rows that way, which can make a row look newer than it is. A table
-        update with a timestamp up to this time therefore replaces the key's seemingly newer versions.
-        """
+        """Stored table rows with timestamps up to this time may be older than they appear."""
+        # Older releases stored the watermark as a row's timestamp. An update up to this time therefore
+        # replaces the key's seemingly newer versions.
 
     def resume(self) -> None:
         self._history.resume()
@@ -136,18 +132,14 @@ class TableLookup(StatefulOperator):
             self.emit_watermark(watermark)
 
     def finish(self) -> None:
-        """At the end of the input, shrink the history of old table rows to its size limit.
-
-        Rows that were replaced within the join's grace period must be kept. Here that period is measured back
-        from the wall clock, because the stream's event time has stopped advancing.
-        """
+        """At the end of the input, shrink the history of old table rows to its size limit."""
+        # Rows replaced within the grace period must be kept. Event time has stopped, so use the wall clock.
         self._drop_versions(self.context.environment.latest_time() - self.step.config.grace_ms)
 
     def _drop_versions(self, latest: int) -> None:
-        """Drop the old versions of table rows that no stream record can be joined with any more.
+        """Drop old versions of table rows that are no longer needed, or that exceed the size limit.
 
-        If the history exceeds its size limit, drop more versions, oldest first, until it fits. Only versions
-        that were replaced at or before the timestamp `latest` may be dropped to save space.
+        Versions that were still valid after the timestamp `latest` are exempt from the size limit.
         """
         if self.is_full():
             for time in self._history.drop_oldest(latest):
@@ -215,12 +207,12 @@ class BufferedRecord(Struct, array_like=True):
 
 
 class StreamJoin(StatefulOperator):
-    """Joins two streams by key. Two records match if their event times are at most `within` apart and neither
-    arrived too late. A record is too late if, when it arrived, its partition's event time was already past
-    the other record's time by more than `within` plus `grace`.
-
-    The rule is symmetric, so the result does not depend on which record is processed first.
+    """Joins two streams by key. Records match if their event times are within the join window of
+    each other.
     """
+
+    # A pair does not match if either record arrived after its partition's event time had passed the other's
+    # time by more than `within` plus `grace`. This is symmetric, so processing order does not matter.
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(list[BufferedRecord]))

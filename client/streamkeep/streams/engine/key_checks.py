@@ -65,12 +65,12 @@ def _has_variants(step: Step) -> bool:
 
 
 class Placement:
-    """Checks that each key of a stateful step arrives in the partition that this library would choose for it.
-
-    If any input of the step is repartitioned, a misplaced key would miss its join partners, so it is an
-    error. Otherwise it only causes a warning, because the producers of all inputs may share a custom
-    partitioner.
+    """Checks that each key of a stateful step arrives in the partition that the default partitioner would
+    choose.
     """
+
+    # A misplaced key is an error if any input is repartitioned, because the key would miss its join partners.
+    # Otherwise it is a warning, because all producers may share a custom partitioner.
 
     def __init__(self, step: Step, context: Context) -> None:
         self._step = step
@@ -89,9 +89,10 @@ class Placement:
         )
 
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
-        """Check that the keys hash to this task's partition. If one does not, and another input of the step
-        is repartitioned, raise TopologyError; if no input is, only log a warning. A misplaced key from an
-        internal topic raises StateError. These errors are never skipped as bad records."""
+        """Check that the keys from the step's input number `side` belong in this task's partition.
+
+        A misplaced key raises TopologyError or StateError. If it may be harmless, it only causes a warning.
+        """
         if not self._is_active or (key := self._misplaced(keys)) is None:
             return
         topics = [each.topic for each in self._readers[side] if each.role is Role.SOURCE]
@@ -113,11 +114,10 @@ class Placement:
         )
 
     def open_state(self, backend: Backend) -> Backend:
-        """Check the keys of a restored state store, and return the backend to use for it.
+        """Check the keys of a restored state store, and return a backend that finds them even in older
+        encodings.
 
-        If some keys were stored in a non-canonical serialization, the backend is wrapped so that lookups
-        still find them. Raises StateError if equal keys have separate states, or if a key now belongs to
-        another partition.
+        Raises StateError if a key is stored under two encodings, or now belongs to another partition.
         """
         if not _has_variants(self._step):
             return backend

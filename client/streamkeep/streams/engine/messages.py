@@ -42,8 +42,9 @@ class PartialChunk(Struct, array_like=True, tag=1):
 
 
 class SenderWatermark(Struct, array_like=True, tag=2):
-    """A repartition message that reports the event time reached by the upstream task for partition `sender`.
-    The task writes it after the records that it processed up to that time.
+    """A message in a repartition topic that reports the event time of the task that wrote it.
+
+    `sender` is that task's partition number.
     """
 
     sender: int

@@ -66,9 +66,10 @@ class Operator:
             operator.receive_watermark(watermark, side)
 
     def watermarks(self, batch: Columns) -> Sequence[int]:
-        """Return the watermark of each record in the batch, or this step's event time if that is later. The
-        step can be ahead of a record if event time advanced while the record's input was idle.
+        """Return, for each record, the event time that had been reached when the record arrived at
+        this step.
         """
+        # The step can be ahead of a record's own watermark if the record's input was idle.
         watermarks, time = batch.watermarks or batch.times, self.frontier.time
         return (
             watermarks if min(watermarks, default=time) >= time else [max(each, time) for each in watermarks]
@@ -121,7 +122,9 @@ class Operator:
         return self.without_failed(batch, keys, errors)
 
     def encode_records(self, batch: Columns, side: int = 0) -> tuple[Columns, list[bytes]]:
-        """Serialize records for storage. Return the batch with its values as bytes, and the encoded keys."""
+        """Serialize a batch from the step's input number `side`. Return the batch with byte values, and the
+        keys.
+        """
         source = self.step.inputs[side]
         if source.role in (Role.SOURCE, Role.TABLE) and batch.origin is not None:
             # The original bytes let a later version of the program read more fields.
@@ -151,7 +154,9 @@ class Operator:
 
 
 class StatefulOperator(Operator):
-    """An operator with a state store. Its event time is committed with the task's offsets."""
+    """An operator with a state store. The event time that it has reached is committed with the task's
+    offsets.
+    """
 
     def __init__(self, step: Step, context: Context, codec: Codec) -> None:
         super().__init__(step, context)

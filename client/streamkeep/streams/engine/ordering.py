@@ -1,6 +1,6 @@
-"""Operators that buffer records and release them in event-time order.
+"""Operators that buffer records and release them in watermark order.
 
-Records are ordered by watermark: the event time that a record's source partition had reached at that record.
+A record's watermark is the event time that its source partition had reached when the record was read.
 """
 
 from __future__ import annotations
@@ -26,12 +26,11 @@ _watermark = itemgetter(3)
 
 
 class InOrder(StatefulOperator):
-    """Buffers records, and emits them in the order of their watermarks.
-
-    A record's watermark is the event time that its source partition had reached at that record. The record is
-    emitted once this step's event time reaches that watermark. The state store holds the buffered records in
-    sorted chunks, which are numbered consecutively.
+    """Buffers each record until all inputs have caught up with it in event time, and emits them in watermark
+    order.
     """
+
+    # The state store holds the buffered records in sorted chunks, which are numbered consecutively.
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context, msgpack_codec(RecordChunk))
@@ -71,12 +70,10 @@ class InOrder(StatefulOperator):
 
 
 class WaitForTable(InOrder):
-    """Delays a stream's records until the table that they will be joined with has caught up in event time.
-    The table is the second input, and only its watermark is used.
+    """Delays a stream's records until the table that they will be joined with has caught up in event time."""
 
-    This step's event time is never ahead of the stream's watermark, even if the stream is idle and the table
-    keeps advancing.
-    """
+    # The table is the second input, and only its watermark is used. This step's event time never passes the
+    # stream's watermark, even if the stream is idle and the table keeps advancing.
 
     def __init__(self, step: Step, context: Context) -> None:
         super().__init__(step, context)

@@ -1,4 +1,4 @@
-"""Runs the instances of a user's `Process` class, which `step.config` names."""
+"""Implements `Stream.process`, which runs a user's `Process` class for each key."""
 
 from __future__ import annotations
 
@@ -43,20 +43,19 @@ class Stored(Struct, Generic[S], omit_defaults=True):
     state: S
     wake: int | None
     after_end: bool = False
-    """Whether this timer was set by `on_timer` while an `until="end"` run was ending.
+    """Whether this timer was set by another timer that fired at the end of the input.
 
-    Such a timer does not fire at the end of a run, unless its key has had a record since.
+    Such a timer is not fired early, so that a repeating timer cannot keep a run from ending.
     """
     active: int | None = None
     """The event time of the key's latest record, or None if the step has no `expire_after`."""
 
 
 class ProcessOperator(StatefulOperator):
-    """Implements `Stream.process`, with one instance of the user's `Process` class for each key.
+    """Implements `Stream.process`, with one instance of the user's `Process` class for each key."""
 
-    A key's timer fires when the step's event time reaches it. It also fires just before a record of that key
-    is handled, if the record's source partition had already reached the timer's time.
-    """
+    # A timer fires when the step's event time reaches it, or earlier if a record of its key arrives with a
+    # watermark that has reached it.
 
     def __init__(self, step: Step, context: Context) -> None:
         stored: Any = Stored
@@ -98,12 +97,9 @@ class ProcessOperator(StatefulOperator):
             self._expire(key)
 
     def finish(self) -> None:
-        """Fire the pending timers at the end of the input.
-
-        New timers that are set meanwhile do not fire, because a repeating timer would keep the run from
-        ending. Later calls skip those timers too, even in another process, until event time advances or their
-        key gets a record.
-        """
+        """Fire the pending timers at the end of the input."""
+        # Timers set meanwhile do not fire, or a repeating timer would keep the run from ending. Later calls,
+        # even in another process, skip them too, until event time advances or their key gets a record.
         due = []
         for time, key in list(self._timers.pop_due(END_OF_TIME)):
             if key in self._after_end:

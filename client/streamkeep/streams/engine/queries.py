@@ -41,7 +41,8 @@ class Queries(ABC):
 
     @abstractmethod
     def query(self, topic: str, find: Callable[[Collection[Task]], T | None], /) -> T | None:
-        """Run the lookup function `find` on this process's tasks, and return its result. If `find` returns
-        None while the state of `topic` is still loading, wait for that state. None therefore means that this
-        process does not have the key.
+        """Call the lookup function `find` on this process's tasks. Return its result, or None if it finds
+        nothing.
+
+        Before returning None, wait for the state of the changelog `topic` to finish loading.
         """

@@ -24,10 +24,9 @@ Fail = Callable[[Columns, int, Exception], None]
 _PLAIN = (int, float, str, bool, list, dict)
 
 _REJECTED_INFINITIES = {"least": (-inf,), "most": (inf,)}
-"""The infinite input values that the `least` and `most` aggregates reject, because the result would be
-infinite.
+"""The infinity that each of the minimum (`least`) and maximum (`most`) aggregates rejects as input.
 
-The other aggregates reject infinities of both signs.
+The opposite infinity is allowed, because any finite value replaces it.
 """
 
 

@@ -105,12 +105,10 @@ class CombiningSender(Sender):
         self._partials: dict[tuple[int, bytes], tuple[int, int, Any]] = {}
         self._deleted: set[bytes] = set()
         self._batches: list[tuple[Columns, list[bytes], set[int]]] = []
-        """The input batches since the last commit, each with its encoded keys and the indexes of its late or
-        failed records.
-
-        If the aggregation deletes a key's state, a pre-aggregated result cannot express that. The key's
-        original records are then sent from these batches instead.
+        """The input batches since the last commit, with their encoded keys and the indexes of late or failed
+        records.
         """
+        # They are sent instead of a pre-aggregated result if that result would have to delete a key's state.
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)

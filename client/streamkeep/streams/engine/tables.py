@@ -62,10 +62,10 @@ class TableJoin(StatefulOperator):
         self.emit(batch.with_values(values))
 
     def _result_time(self, key: bytes, time: int, *, is_row: bool) -> int:
-        """Return the timestamp for an update of the joined table: `time`, or the latest timestamp of any row
-        that either input has had for this key, if that is later.
+        """Return the timestamp for a join result: the later of `time` and the key's newest row timestamp so
+        far.
 
-        `is_row` is False for a deletion, whose timestamp is not remembered for later calls.
+        `is_row` is False if the input is a tombstone.
         """
         if stored := self.store.get(RESERVED + key):
             time = max(time, int.from_bytes(stored[0]))

@@ -49,11 +49,9 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     silent_ms: int = 0
     steps: dict[str, int] = msgspec.field(default_factory=dict)
     watermark_dated: int | None = None
-    """The time up to which a stream-table join's stored rows may carry a watermark as their timestamp, as
-    older Streamkeep releases stored them.
-
-    None if the task has no such join, or if such a release made the commit.
-    """
+    """Rows stored by a stream-table join may have inexact timestamps up to this time."""
+    # Older releases stored the watermark as a row's timestamp, and did not write this field. It is also None
+    # if the task has no such join.
 
 
 class StateChange(NamedTuple):

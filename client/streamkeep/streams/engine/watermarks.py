@@ -10,10 +10,8 @@ from typing import NamedTuple
 from streamkeep.streams.times import NO_TIME
 
 _ROUNDS = 2
-"""How many times all idle inputs must repeat their idle report before event time may advance past them.
-
-One repeat is not enough, because it may have been sent before the other inputs advanced.
-"""
+"""How many times every idle input must confirm that it is idle before event time advances without it."""
+# One confirmation is not enough, because it may have been sent before the other inputs advanced.
 
 
 class Watermark(NamedTuple):
@@ -39,8 +37,10 @@ class Frontier:
         self._candidates: deque[int] = deque()
 
     def update(self, source: int, watermark: Watermark) -> Watermark | None:
-        """Record the watermark of the input `source`, and return the combined watermark. Idle inputs report
-        repeatedly; for an idle report, return None until every idle input has reported once more."""
+        """Record the watermark of the input `source`, and return the combined watermark of all inputs.
+
+        Return None while waiting for idle inputs to confirm that they are still idle.
+        """
         self._times[source] = watermark.time
         self.time = max(self.time, min(self._times.values()))
         if not watermark.idle:

@@ -211,11 +211,9 @@ async def _written_topics(admin: Admin, layout: Layout) -> dict[str, dict[str, s
 async def _choose_key_bytes(
     client: Client, graph: Graph, partitions: Mapping[str, int], *, as_written: bool | None
 ) -> bool:
-    """Decide whether the application normalizes its keys to canonical JSON, and configure the key codecs
-    accordingly. Return True if keys are kept as written, without normalization.
+    """Configure the key codecs, and return True if keys must stay unnormalized to match existing data.
 
-    `as_written` is the decision that an earlier run recorded, or None. With None, the changelogs are read,
-    and normalization is turned on only if the keys in them are already canonical.
+    `as_written` is the result that an earlier run recorded. If it is None, the changelogs' keys decide.
     """
     codecs = [*(step.key for step in graph.steps), *graph.global_topics.values()]
     stored: dict[KeyVariants, list[bytes]] = {each.variants: [] for each in codecs if each.variants}
@@ -234,8 +232,7 @@ async def _choose_key_bytes(
 
 
 async def _stored_keys(client: Client, step: Step, partitions: int) -> list[bytes]:
-    """Return the record keys in a step's changelog. It does not wait for open transactions, because other
-    processes of the application may be running."""
+    """Return the record keys in a step's changelog, without waiting for open transactions to end."""
     keys, offset = [], key_offset(step)
     for partition in range(partitions):
         rows = await load(client, TopicPartition(step.topic, partition), wait=False)

@@ -38,8 +38,10 @@ class Checkpoint(msgspec.Struct):
 
 
 class DiskBackend(ABC):
-    """An on-disk state store that holds the contents of one changelog partition. Its `checkpoint` attribute
-    says how far the changelog has been applied. A new store starts with the checkpoint passed as `empty`."""
+    """An on-disk state store that holds the contents of one changelog partition.
+
+    Its `checkpoint` attribute says how far the changelog has been applied.
+    """
 
     def __init__(self, directory: Path, empty: Checkpoint, now_ms: Callable[[], int]) -> None:
         self._now_ms = now_ms

@@ -1,9 +1,8 @@
-"""Coordinates the end of `App.run(until="end")` between processes.
+"""Ends an `App.run(until="end")` that is spread over several processes.
 
-The remaining windows may close only when no record is in flight between tasks. A process can know that only
-if it runs all tasks. Once the source topics are read, all processes but one therefore leave the group, and
-wait for the last one to finish.
+All processes but one leave the group. The remaining process takes over all tasks and closes the open windows.
 """
+# Only a process that runs all tasks can know that no record is still in flight between them.
 
 from __future__ import annotations
 
@@ -20,17 +19,17 @@ from streamkeep.topic_partition import TopicPartition
 
 _GROUP_POLL_S = 0.2
 _STALL_TIMEOUT_S = 3.0
-"""How long a process in `App.run(until="end")` waits for the group's committed offsets to advance, before it
-may leave the remaining work to another process.
-
-The offsets may never reach this process's end offsets, because processes that started earlier stop at lower
-ones. Leaving too early is safe: the remaining work just runs in fewer processes.
+"""At the end of its input, a process stops waiting for the group once no offset has advanced for
+this long.
 """
+# Processes that started earlier stop at lower end offsets, so the group may never reach ours. Leaving too
+# early is safe: the remaining work just runs in fewer processes.
 
 
 class Ending:
-    """Coordinates the end of an `until="end"` run between processes. `ends` are the end offsets of the source
-    partitions when this process started."""
+    """Decides when this process may stop in `App.run(until="end")`, which stops at the source
+    offsets `ends`.
+    """
 
     def __init__(self, client: Client, deployment: Deployment, stopping: Event) -> None:
         self._client = client
@@ -43,9 +42,9 @@ class Ending:
         self._polled_s = self._progress_s = client.clock.monotonic()
 
     def may_leave(self, worker: Worker) -> bool:
-        """Return whether this process may leave the consumer group, because the run is finished or another
-        process will finish it. If this process has all tasks and has read all their input, it first finishes
-        the run by closing all windows and firing pending timers.
+        """Try to finish the run, and return whether this process may now leave the consumer group.
+
+        Only a process that has all tasks finishes the run, by closing all windows and firing pending timers.
         """
         if worker.restoring or not worker.is_caught_up():
             return False
@@ -58,9 +57,10 @@ class Ending:
         return on_loop(self._another_member_will_finish, worker.session.member)
 
     def wait_for_finish(self) -> bool:
-        """After leaving the group at the end of `App.run(until="end")`, wait until another process has closed
-        the remaining windows. Return False if this process is stopped first, or if all others left without
-        doing so. In the latter case, the caller must rejoin the group and do that work."""
+        """Wait for another process to finish the run, and return True when it has.
+
+        Return False if this process is stopped, or if the group becomes empty first.
+        """
         while True:
             members = on_loop(self._registry.members)
             if on_loop(self._registry.last_finish) != self._last_finish:
@@ -99,11 +99,9 @@ class Ending:
         return len(worker.tasks) == len(self._layout.tasks)
 
     async def _another_member_will_finish(self, member: Member) -> bool:
-        """Return whether this process may leave the group now, at the end of `App.run(until="end")`.
-
-        One process must stay to close the remaining windows: the member with the smallest id. Any other may
-        leave once the group has read the source topics to their ends, or its committed offsets have stalled.
-        """
+        """Return whether this process can leave the final work of the run to another group member."""
+        # The member with the smallest id stays to close the open windows. The others may leave once the
+        # group's committed offsets have reached the end or stopped advancing.
         committed = await member.committed(self.ends)
         progress = {each: at.offset if at else self._starts[each] for each, at in committed.items()}
         if progress != self._progress:

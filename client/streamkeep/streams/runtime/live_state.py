@@ -52,8 +52,7 @@ class LiveState(Queries):
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Mark the calling thread as running the application, and wake all waiting queries when the block
-        ends."""
+        """Mark the calling thread as running the application for the duration of a `with` block."""
         self._runner, self._failure = (os.getpid(), threading.get_ident()), None
         try:
             yield
@@ -103,10 +102,10 @@ class LiveState(Queries):
         return answer
 
     def _is_runner(self) -> bool:
-        """Return whether the calling thread is the one in `App.run`. Raises RuntimeError in a forked child
-        process. Call this before taking the lock, because a forked child may inherit the lock while it is
-        held and would then wait forever.
+        """Return whether the calling thread is running the application. Raises RuntimeError in a forked
+        child.
         """
+        # Call this before taking `self.lock`, which a forked child may inherit in the locked state.
         process, thread = self._runner or (os.getpid(), None)
         if process != os.getpid():
             raise RuntimeError(

@@ -47,10 +47,10 @@ class OffsetCopies:
     async def fill(
         self, committed: Mapping[TopicPartition, CommittedOffset | None]
     ) -> dict[TopicPartition, CommittedOffset]:
-        """Return the group's committed offsets, replacing expired ones with the copies that the application
-        keeps in `<app>.offsets`.
+        """Return the group's committed offsets, replacing expired ones with their backups from
+        `<app>.offsets`.
 
-        Call this before writing new copies, because it also looks up the topic ids that the copies record.
+        This must be called before any new backup is written.
         """
         for each in committed:
             topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)

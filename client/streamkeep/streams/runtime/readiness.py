@@ -28,14 +28,13 @@ class Readiness:
 
     def __init__(self, layout: Layout, now_s: float) -> None:
         self.is_joining = True
-        """Whether the process is not in its consumer group, or has partitions whose tasks it has not begun to
-        restore.
+        """True until the process has joined its consumer group and begun to restore all its
+        assigned tasks.
         """
         self._task_count = len(layout.tasks)
         self._partitions = {each for spec in layout.tasks for each in spec.inputs}
         self._topics = ["", *(step.topic for step in layout.graph.steps if step.role in STATEFUL)]
-        """The changelog topics whose readiness is tracked. The extra entry "" stands for the application as a
-        whole, so that one without changelogs is also reported as not ready until it has its tasks."""
+        """The changelog topics whose readiness is tracked, plus "" for the application as a whole."""
         self._tables = {
             step.inputs[0].topic: step.topic for step in layout.graph.steps if step.role is Role.TABLE
         }
@@ -71,7 +70,7 @@ class Readiness:
                 del self._loading[each]
 
     def should_check_members(self, now_s: float) -> bool:
-        """Return whether it is time to describe the group and pass its other members to `note_members`."""
+        """Return whether it is time to check again which other processes are in the consumer group."""
         due_s = max(self._joined_s + _SETTLE_S, self._checked_s + _MEMBER_CHECK_S)
         return not (self.is_joining or self._is_settled) and now_s >= due_s
 

@@ -76,12 +76,10 @@ class Registry:
             return []
 
     async def reset(self, about: About, steps: Collection[str], *, validate_only: bool = False) -> list[str]:
-        """Reset the application: delete the state of the named steps, or all state and offsets if `steps` is
-        empty. Return the deleted topics.
+        """Delete the state of the named steps, or all state and offsets if `steps` is empty. Return the
+        deleted topics.
 
-        The topology recorded in `<app>.about` is updated last. After an interrupted reset, it still lists the
-        deleted topics, so the application finds them missing and refuses to start until the reset is
-        repeated.
+        If a reset is interrupted, the application refuses to start until the reset is repeated.
         """
         if members := await self.members():
             raise GroupNotEmptyError(

@@ -45,13 +45,14 @@ class Restored(NamedTuple):
 
 
 class Session:
-    """Restores tasks, writes and commits during one membership in the consumer group. After any error the
-    session is closed, and a new one starts from the last commit.
+    """One period of membership in the consumer group, during which a process restores and runs its tasks.
 
-    State and offsets are committed in one transaction, even with the at-least-once guarantee. Otherwise a
-    crash between the two writes could count records twice or reopen a closed window. The transaction also
-    stops a process that has lost a task from overwriting the new owner's changelog.
+    After any error, a new session starts from the last commit.
     """
+
+    # State and offsets are committed in one transaction, even with the at-least-once guarantee. Otherwise a
+    # crash could count records twice or reopen a closed window. The transaction also fences a task's old
+    # owner.
 
     def __init__(
         self, client: Client, deployment: Deployment, environment: Environment, directory: StateDirectory

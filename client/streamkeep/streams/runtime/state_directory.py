@@ -30,10 +30,11 @@ class StateDirectory:
     def open(
         self, changelog: TopicPartition, topic_id: bytes, end_offset: int, cut_version: int = 0
     ) -> Backend:
-        """Open the local state store of a changelog partition. Files from an earlier run are reused if the
-        changelog can bring them up to date, and are deleted otherwise. They are also deleted if the
-        changelog's `cut_version` has changed, because they may then hold updates that a failover or failback
-        has discarded. Raises StateError for files that are damaged or belong to another application.
+        """Open the local state store of a changelog partition, reusing an earlier run's files if they are
+        still valid.
+
+        `cut_version` changes when a failover or failback truncates the changelog. Raises StateError for
+        damaged or foreign files.
         """
         if self._options.store == "memory":
             return MemoryBackend()

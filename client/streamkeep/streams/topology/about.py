@@ -25,8 +25,7 @@ class InternalTopic(Struct):
     step: str
     traits: list[str]
     copies: list[str]
-    """If this topic is a join's changelog, it holds copies of rows from the joined tables. This field names
-    those tables by their own changelog topics."""
+    """For a join's changelog: the changelog topics of the tables whose rows the join has copied."""
     fields: list[str] | None = None
     """The dotted paths of all fields in the step's state, at any depth.
 
@@ -35,8 +34,9 @@ class InternalTopic(Struct):
 
 
 class About(Struct):
-    """The description of its topology that an application records in the topic `<app>.about`. `text` and
-    `mermaid` are ready-made renderings, which `streamctl streams show` prints without needing the program.
+    """An application's topology, as recorded in the topic `<app>.about`.
+
+    `text` and `mermaid` are renderings for `streamctl streams show`.
     """
 
     version: int
@@ -114,12 +114,9 @@ def check_compatible(app: str, stored: About, current: About) -> None:
 
 
 def successor(stored: About, current: About) -> About:
-    """Return the topology description to record in `<app>.about` in place of `stored`.
-
-    It is `current`, with one exception. Older releases did not record the field names of a step's state. If
-    `stored` lacks them, they stay unrecorded, because the existing state may not have the current program's
-    fields. That state is checked when it is read instead.
-    """
+    """Return the topology description to record when the program `current` replaces the program `stored`."""
+    # Older releases did not record the field names of a step's state. Leave those unrecorded, because the
+    # existing state may not have the current program's fields. It is checked when it is read instead.
     unknown = {topic for topic, old in stored.internal.items() if old.fields is None}
     internal = {
         topic: replace(each, fields=None) if topic in unknown else each

@@ -33,10 +33,7 @@ class Layout:
         for step in graph.steps:
             self._size(step)
         self.tied = _merge_overlapping(map(_read_by, graph.steps))
-        """The input topics, grouped by sub-topology.
-
-        One task reads the same partition number of every topic in a group.
-        """
+        """Groups of input topics that are read together: one task reads the same partition number of each."""
         self.tasks = [spec for topics in self.tied for spec in self._tasks(topics)]
 
     def finishing_order(self) -> list[Step]:

@@ -100,12 +100,10 @@ class _Planner:
         return source if earlier.role in (Role.SOURCE, Role.ORDER) else self._buffer(InOrder, name, source)
 
     def _waiting_for_table(self, step: Step, stream: Step, table: Step) -> Step:
-        """Return the step that supplies the stream side of a stream-table join.
-
-        If the table is computed by the application, a buffer is inserted that holds the stream's records
-        until the table catches up. A table read from a topic normally needs none, because the task reads that
-        topic first.
+        """Return the stream input for a stream-table join, adding a buffer if the stream must wait for the
+        table.
         """
+        # A table read straight from a topic normally needs no buffer, because it is read before the stream.
         stream = self._keyed(step, stream, step.name)
         feeding = set(table.upstream())
         is_read = all(each.is_table for each in feeding)

@@ -33,10 +33,8 @@ def kind_of(value: Any) -> str:
 
 
 def _fits_double(number: Decimal) -> bool:
-    """Return whether a decimal number can be stored as a double without loss. A number of up to 15 digits
-    can, if it is within range. A longer one can only if it is exactly how a double prints, in the shortest
-    form or with 17 digits.
-    """
+    """Return whether a decimal number can be stored as a double without loss."""
+    # Up to 15 digits always fit. A longer number fits only if printing the double gives it back.
     if abs(number.adjusted()) >= 308:
         return False
     if len(number.as_tuple().digits) <= sys.float_info.dig:

@@ -17,7 +17,8 @@ class FilesSink(PartitionedSink):
     format: Format = "jsonl"
     """The format of the files."""
     metadata: bool = False
-    """Add the columns `_key`, `_partition`, `_offset`, `_timestamp` and `_deleted`. Tombstones need them."""
+    """Add the columns `_key`, `_partition`, `_offset`, `_timestamp` and `_deleted`. Without them, tombstones
+    cannot be written."""
 
     identity_settings = ("path", "format")
 

@@ -45,9 +45,9 @@ class Table(Struct, frozen=True, omit_defaults=True):
 
 
 class Heap(NamedTuple):
-    """Identifies the data file of a table or partition, so that a rewrite or a reattachment can be detected.
+    """Identifies the data file of a PostgreSQL table or partition, to detect when it is replaced.
 
-    A field is UNKNOWN until the next catalog lookup fills it in.
+    A field is UNKNOWN until the next catalog lookup.
     """
 
     oid: int
@@ -56,8 +56,10 @@ class Heap(NamedTuple):
 
 
 class StoredType(NamedTuple):
-    """The definition of a PostgreSQL type, saved as part of the connector's offset. The type `oid` is an
-    array of the type `base` if `delimiter` is set, and otherwise a domain over `base`."""
+    """A PostgreSQL array or domain type, as saved in the connector's offset.
+
+    `base` is the element type or underlying type. Only arrays have a `delimiter`.
+    """
 
     oid: int
     base: int
@@ -79,20 +81,17 @@ class Captured(Struct, frozen=True, omit_defaults=True):
 
     table: Table
     copied_to: tuple[str, ...] | None = None
-    """The last key that an unfinished copy of the table has written: () before the first row, and None once
-    the copy is complete. Streamed changes to rows after that key are skipped, because the copy will read
-    those rows."""
+    """The primary key of the last row copied from the table to its topic.
+
+    It is () before the first row, and None once all rows are copied.
+    """
     fingerprint: Fingerprint | None = None
     """The last known summary of the table's catalog entries.
 
     In an offset that an earlier release stored, it is None until the catalog is next read.
     """
     keeps_old_rows: bool = False
-    """Whether the topic keeps its records of rows that the table has lost, while the connector copies the
-    table to the topic again.
-
-    If so, streamed changes are written even for rows that this copy has not reached yet.
-    """
+    """Whether the topic keeps the records of removed rows when the table is copied to it again."""
 
 
 class Origin(Struct, frozen=True):
@@ -126,8 +125,10 @@ def load_offset(entries: JsonOffset) -> Offset:
 
 
 def changed_entries(before: tuple[Captured, ...], offset: Offset) -> JsonOffset:
-    """Return the offset entries to store: the position, and each table whose state differs from `before`. A
-    removed table maps to None."""
+    """Return the parts of `offset` that need storing: the WAL position and the table states that changed.
+
+    `before` holds the previous table states. A removed table maps to None.
+    """
     entries = {POSITION: msgspec.to_builtins(replace(offset, captured=()))}
     if before != offset.captured:
         old, new = set(before), set(offset.captured)

@@ -1,10 +1,6 @@
-"""Produces the source's batches, by alternating between reading the replication stream and copying tables.
-
-Every table copy, whether first, resumed or repeated, takes three steps. It takes a snapshot. It reads the
-replication stream up to the snapshot's WAL position, to update the rows that are already in the topics. It
-then copies the remaining rows from the snapshot. All topics then show the database at that position, without
-a gap or an overlap.
-"""
+"""Produces the PostgreSQL source's batches, by reading the replication stream and copying tables."""
+# A table copy takes a snapshot, reads the stream up to the snapshot's WAL position, and then copies the
+# remaining rows. All topics then show the database at that position, without a gap or an overlap.
 
 from __future__ import annotations
 
@@ -71,11 +67,8 @@ class OffsetTracker:
         self._all_stored = asyncio.Event()
 
     def batch(self, records: Sequence[Record], offset: Offset) -> Batch[JsonOffset]:
-        """Return a batch with the records and with the entries of `offset` that have changed.
-
-        The batch's offset also gets a sequence number. Consecutive batches can have the same LSN, so only
-        that number shows which of them a commit covers.
-        """
+        """Return a batch of `records` that stores only the changed parts of `offset`."""
+        # Consecutive batches can have the same LSN, so they are numbered to tell which one was committed.
         entries = changed_entries(self._captured, offset)
         self.last_yielded, self._captured = offset, offset.captured
         self._batches += 1
@@ -133,13 +126,12 @@ class Reader:
         return bool(await self._reconcile(catalog, is_at_stream_position=False))
 
     async def _reconcile(self, catalog: CatalogState, *, is_at_stream_position: bool) -> list[Table]:
-        """Compare the replicated tables with PostgreSQL's catalog. Stop replicating tables that were removed
-        or replaced, and return the tables that need copying.
+        """Compare the replicated tables with PostgreSQL's catalog, and return those that need copying.
 
-        `is_at_stream_position` is true if `catalog` was read at the WAL position that the replication stream
-        has reached. If it is false, unread changes may explain a difference. The state of a table that
-        differs is then left unchanged, to be compared again in the snapshot for its copy.
+        Removed or replaced tables stop being replicated. `is_at_stream_position` means that the replication
+        stream has been read up to the WAL position of `catalog`.
         """
+        # Otherwise unread changes may explain a difference, so the table's state is kept and compared later.
         captured, complete = [], set()
         for each in catalog.still_valid(self._assembler.offset.captured):
             keeps = self._installation.settings.keeps_removed_rows(is_partitioned=each.table.is_partitioned)
@@ -205,9 +197,7 @@ class Reader:
                 assembler.add(message, len(data))
 
     async def _encode(self, events: list[Event], captured: Sequence[Captured]) -> Batches:
-        """Yield the events as batches. All but the last are marked `partial`, so that all commit in one
-        transaction.
-        """
+        """Yield the change events as batches, which will be committed in a single transaction."""
         has_toast = any(UNCHANGED in event.new for event in events)
         step = _BATCH_EVENTS_WITH_TOAST if has_toast else _BATCH_EVENTS
         while events:

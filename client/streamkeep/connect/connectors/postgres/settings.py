@@ -47,7 +47,9 @@ class Settings:
     dsn: Secret
     """A libpq connection string or URL. For failover, list the primary and its standby."""
     tables: list[str]
-    """The tables, written as in SQL. The default schema is `public`. A table added later is copied."""
+    """The tables to replicate, written as in SQL. The default schema is `public`. If you add a table later,
+    its existing rows are copied to its topic.
+    """
     topic_prefix: str = ""
     """Topics are named `<prefix>.<schema>.<table>`. The default is the connector's name."""
     format: Literal["table", "debezium"] = "table"

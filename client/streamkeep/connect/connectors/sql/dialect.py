@@ -51,7 +51,9 @@ class Dialect:
         return []
 
     def missing_setup(self, table: Table) -> list[str]:  # noqa: ARG002 - no portable query
-        """Return the SQL that an administrator must run before rows can be upserted by the table's key."""
+        """Return the SQL that an administrator must run before the sink can write to `table`. By default,
+        none.
+        """
         return []
 
     def missing_for_deletes(self, table: Table) -> list[str]:  # noqa: ARG002 - no portable query
@@ -60,8 +62,10 @@ class Dialect:
         return []
 
     def missing_for_some_records(self, table: Table, *, adds_columns: bool) -> list[str]:  # noqa: ARG002
-        """Return the SQL that grants the privileges that the sink lacks but only some records need: those
-        that omit a column's field, or that have a field for which a column must be added."""
+        """Return GRANT statements for missing privileges that only some records need.
+
+        A record needs them if it omits a column or requires a new one.
+        """
         return []
 
     def dry_run(self, table: Table) -> None:
@@ -88,11 +92,10 @@ class Dialect:
         return sa.table(table.name, *map(sa.column, table.columns), schema=self._schema)
 
     def _delete_by_ambiguous_key(self, table: Table, key: Sequence[object], other: Sequence[object]) -> None:
-        """Delete the row for a tombstone whose record key can be read in two ways. `key` follows the
-        `key_format` setting, and `other` is the alternative reading, which is tried if `key` matches no row.
+        """Delete the row for a tombstone whose record key can be read in two ways.
 
-        If only `other` matches, `key_format` must be wrong, so Rejected is raised. A key column without a
-        declared type is exempt, because it can hold both 42 and "42", and the key may mean either.
+        `key` follows the `key_format` setting, and `other` is the alternative. Raises Rejected if a match on
+        `other` shows that the setting is wrong.
         """
         if self._delete_row(table, key) or not self._delete_row(table, other):
             return

@@ -30,7 +30,7 @@ _KEY_FORMS = {"numeric_out": "trim_scale({})", "citextout": "lower({}::text)"}
 
 
 class TableReader(ABC):
-    """Reads one of the sink's tables for `verify`. It owns the connection, and `close` closes it."""
+    """Reads a sink's table, to compare it with the topic. Closing the reader closes its connection."""
 
     has_row_security = False
     """True if a policy may hide rows from the connection's role."""
@@ -59,8 +59,7 @@ class TableReader(ABC):
         return self._offsets.read_all(self._connection)
 
     def pages(self) -> Iterator[Sequence[Values]]:
-        """Yield all rows of the table in pages, with the values of `columns`, and then end the
-        transaction."""
+        """Yield all rows of the table in pages, and then end the database transaction."""
         yield from self._pages()
         self._connection.rollback()
 
@@ -120,8 +119,9 @@ class PostgresReader(TableReader):
 
 
 class SqliteReader(TableReader):
-    """Reads a SQLite table. Record values are converted by passing them through a temporary table whose
-    columns have the same type affinities."""
+    """Reads a SQLite table, to compare its rows with a topic's records."""
+
+    # Record values pass through a temporary table, so that SQLite converts them as it did the stored rows.
 
     def _isolate(self) -> None:
         self._connection.exec_driver_sql("begin")  # The driver starts a transaction only before a write.

@@ -65,8 +65,7 @@ class Run(NamedTuple):
     columns: tuple[str, ...]
     rows: list[tuple[object, ...]]
     other_key: tuple[object, ...] | None = None
-    """For a tombstone, the primary key that its record key would give under a different `key_format` setting.
-    It is used to detect a wrong setting when the delete matches no row."""
+    """An alternative reading of a tombstone's key, used to detect a wrong `key_format` setting."""
 
 
 def text_of(value: bytes) -> str:

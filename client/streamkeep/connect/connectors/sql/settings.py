@@ -26,9 +26,10 @@ class Settings:
     """The key columns: one list for all tables, or a list for each table name. The default is the table's
     primary key."""
     key_format: Literal["plain", "json", "value", "object"] = "plain"
-    """How record keys are encoded if the table has one key column. `plain` expects `abc` and `json` expects
-    `"abc"`; both also take the value out of an object such as `{"id": "abc"}`. `value` never looks inside an
-    object, but stores the whole key in the column. `object` accepts only objects."""
+    """How record keys are encoded if the table has one key column. `plain` accepts `abc` or `{"id": "abc"}`.
+    `json` accepts `"abc"` or `{"id": "abc"}`. `object` accepts only `{"id": "abc"}`. With `value`, the whole
+    key is stored, even if it is an object.
+    """
     auto_create: bool = False
     """Create missing tables and add missing columns."""
     ignore_unknown_fields: bool = False

@@ -29,8 +29,10 @@ _NATIVE_TIME = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:[0-5]\d(\.\d+)?)?(Z|[-
 """The timestamp formats that SQLite's date functions understand, including a UTC offset."""
 _NATIVE_TIME_OF_DAY = re.compile(r"\d\d:\d\d(:[0-5]\d(\.\d+)?)?(Z|[-+]\d\d:\d\d)?", re.ASCII)
 _NATIVE_NUMBER = re.compile(r"(?!(19|20)\d{6}$)-?\d{1,10}(\.\d+)?", re.ASCII)
-"""Numbers that a timestamp column stores unchanged, because SQLite also represents times as seconds since
-1970 or Julian days. Numbers such as 20240325 are excluded, because they are dates."""
+"""Matches the numbers that SQLite itself understands as times: Unix seconds and Julian days.
+
+Dates such as 20240325 do not match.
+"""
 
 
 class SqliteDialect(Dialect):
@@ -93,8 +95,10 @@ def _untyped(value: bytes) -> object:
 
 
 def _other(value: bytes) -> str:
-    """Convert a value to text for a column of an unrecognised type, such as UUID or STRING. Raises ValueError
-    for a numeric-looking string that SQLite would alter by storing it as a number."""
+    """Convert a JSON value to text for a column whose declared type SQLite does not know, such as UUID.
+
+    Raises ValueError if SQLite would alter the text by storing it as a number.
+    """
     text = text_of(value)
     if value.startswith(b'"') and _NUMBER.fullmatch(text) and not _is_kept_as_number(text):
         raise ValueError("SQLite would change this text into a number; declare the column as TEXT")

@@ -132,11 +132,12 @@ class Writer:
     def _plan(
         self, connection: sa.Connection, name: str, records: Sequence[Record]
     ) -> tuple[Table, list[Run]] | None:
-        """Prepare a write to the table `name`: return its description and the rows to write, or None if it
-        does not exist. With `auto_create`, the table is first created or given new columns.
+        """Return the description of the table `name` and the rows to write to it. Return None if there is no
+        table.
 
-        Records for other tables are skipped, because a transform can route one partition to several tables.
+        With `auto_create`, the table is first created or given new columns.
         """
+        # A transform can route one partition to several tables, so skip the records for other tables.
         topics = {
             topic for topic in {record.topic for record in records} if self._settings.table_of(topic) == name
         }

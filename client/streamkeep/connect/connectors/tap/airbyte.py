@@ -40,11 +40,9 @@ class Airbyte(Protocol):
         }
 
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:
-        """Start a run of the Airbyte source, and return the state to pass to it.
+        """Start a run of the Airbyte source, and return the saved state to pass to it.
 
-        A stream that sends no state during the run keeps its previous state. The state of a full-refresh
-        stream is passed on only if `resumes` is true, meaning that the previous run did not finish. After a
-        finished run, that state would make the source read nothing.
+        `resumes` means that the previous run was interrupted. Otherwise, full-refresh streams start over.
         """
         streams = {_name(each["stream"]): each for each in catalog["streams"]}
         self._keys = {name: each.get("primary_key") or [] for name, each in streams.items()}

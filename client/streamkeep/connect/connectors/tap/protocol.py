@@ -19,7 +19,7 @@ from streamkeep.connect.connectors.files.values import decode_object, quote_non_
 
 
 class Row(NamedTuple):
-    """One record that a tap has extracted, parsed from a RECORD message."""
+    """One record from the output of a Singer or Airbyte extractor."""
 
     stream: str
     value: bytes
@@ -79,7 +79,7 @@ MALFORMED = (ValueError, LookupError, TypeError, AttributeError, RecursionError)
 
 
 def decode_message(line: bytes) -> dict[str, Any]:
-    """Parse a line of a tap's output. NaN and infinities become strings, as in the other sources."""
+    """Parse a JSON line from a Singer or Airbyte extractor. NaN and infinities become strings."""
     return decode_object(quote_non_finite(line))
 
 
@@ -91,6 +91,6 @@ def decode_verbatim(data: bytes) -> Any:
 
 
 def require_streams(wanted: Sequence[str], offered: set[str]) -> None:
-    """Raise Refused if a wanted stream is not among those that the tap offers."""
+    """Raise Refused if the extractor program does not offer all the `wanted` streams (tables or feeds)."""
     if unknown := set(wanted) - offered:
         raise Refused(f"streams: the tap has no stream {min(unknown)!r}; it has {', '.join(sorted(offered))}")

@@ -18,8 +18,7 @@ from streamkeep.connect.connectors.tap.protocol import (
 
 
 class Singer(Protocol):
-    """Parses a Singer tap's output. Keys come from SCHEMA messages, and each STATE replaces the previous
-    one."""
+    """Parses the SCHEMA, RECORD and STATE messages that a Singer extractor program prints."""
 
     discover_arguments = ("--discover",)
     read_arguments = ()
@@ -34,11 +33,8 @@ class Singer(Protocol):
         return catalog
 
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:  # noqa: ARG002
-        """Prepare for a run of a Singer extractor, and return the saved position to pass to it.
-
-        That is always `state`, because a Singer extractor decides for itself whether to resume or start over.
-        `resumes` is therefore unused. So is `catalog`, because SCHEMA messages name each stream's key fields.
-        """
+        """Prepare for a run of a Singer extractor, and return `state`, the saved position to pass to it."""
+        # The extractor decides for itself whether to resume, and its SCHEMA messages name the key fields.
         self._keys: dict[str, tuple[str, ...]] = {}
         return state
 

@@ -22,11 +22,8 @@ of records.
 """
 
 _REJECTED = RESERVED + b"\x00"
-"""The prefix of the store keys that mark a row version as rejected by a filter rather than deleted.
-
-The version's time and the row's key follow the prefix. No other internal key has a zero byte right after
-RESERVED, so the keys cannot clash.
-"""
+"""The store key prefix that marks a row version as filtered out, as opposed to deleted by a tombstone."""
+# The version's time and the row's key follow. No other internal key has a zero byte after RESERVED.
 
 _PAGE_BYTES = 4 * KIB
 _VERSION_OVERHEAD_BYTES = 64
@@ -35,12 +32,11 @@ _since = itemgetter(0)
 
 
 class History:
-    """Stores the past versions of a table's rows, for stream-table joins.
+    """Stores the past versions of a table's rows, for stream-table joins."""
 
-    A key's versions are sorted by time and split into pages, which keeps each changelog record small. The
-    newest page is stored under the row's key. Each older page is stored under the key plus a timestamp,
-    called its bound, that is later than all versions in the page and separates it from the next page.
-    """
+    # A key's versions are sorted by time and split into pages, to keep changelog records small. The newest
+    # page is stored under the row's key. An older page is stored under the key plus its "bound": a timestamp
+    # that lies after all its versions and separates it from the next page.
 
     def __init__(self, store: Store) -> None:
         self.superseded_bytes = 0
@@ -85,13 +81,9 @@ class History:
         return None
 
     def insert(self, key: bytes, time: int, data: bytes | None) -> None:
-        """Add a version of a row, valid from `time` until the key's next version. `data` is None if a filter
-        has rejected the row.
-
-        A row that follows a tombstone in the topic must survive, even if its timestamp is earlier. So if the
-        key has a stored deletion later than `time`, all versions from `time` through that deletion are
-        removed.
-        """
+        """Add a version of a row, valid from `time`. `data` is None if the row was filtered out."""
+        # This row was read after any stored tombstone, so it must win even if its timestamp is earlier.
+        # Remove all versions from `time` through the key's last deletion.
         if not self._append(key, time, data):
             deletions = self._deletions.get(key)
             self._remove(key, time, max(time, deletions[-1]) if deletions else time)
@@ -114,8 +106,9 @@ class History:
             self._index(key)
 
     def drop_oldest(self, latest: int) -> Iterator[int]:
-        """Drop old row versions, oldest first, that were replaced by a newer version at or before the
-        timestamp `latest`. For each dropped version, yield the time at which it was replaced.
+        """Drop the row versions that were already obsolete at the timestamp `latest`, oldest first.
+
+        Yield the time at which each became obsolete.
         """
         for time, key in self._second_versions.pop_due(latest):
             is_deleted = self._deletions.get(key, [None])[0] == time
@@ -124,8 +117,8 @@ class History:
             yield time
 
     def _append(self, key: bytes, time: int, data: bytes | None) -> bool:
-        """Add a row version and return True if it is later than all of the key's versions. Otherwise change
-        nothing and return False. This is the fast path for updates that arrive in time order.
+        """Try to add a row version as the key's newest. Return False, changing nothing, if it is not the
+        newest.
         """
         page = self._store.get(key)
         if page is None:

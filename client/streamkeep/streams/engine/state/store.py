@@ -58,11 +58,11 @@ class MemoryBackend(dict[bytes, Any]):
 
 
 class CanonicalKeyBackend:
-    """Wraps a state backend that has keys in a non-canonical serialization, and translates lookups by
-    canonical key to the stored keys.
-
-    The stored keys are not rewritten, so a process of an earlier release can still take over the task.
+    """Wraps a state backend whose keys use an older encoding, so that lookups in the current encoding find
+    them.
     """
+
+    # The stored keys are not rewritten, so that earlier releases can still read them.
 
     def __init__(self, backend: Backend, stored_keys: dict[bytes, bytes]) -> None:
         self._backend = backend
@@ -83,9 +83,7 @@ class CanonicalKeyBackend:
         return ((self._canonical.get(key, key), data) for key, data in self._backend.items())
 
     def as_stored(self, changes: Changes) -> Changes:
-        """Return the changes with each canonical key replaced by the bytes under which that key is actually
-        stored, both in the changelog and in the backend.
-        """
+        """Return the changes with each key converted to the encoding in which it is already stored."""
         return {self._stored_keys.get(key, key): data for key, data in changes.items()}
 
     def write(self, changes: Changes, offset: int) -> None:

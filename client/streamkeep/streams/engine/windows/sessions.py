@@ -1,8 +1,4 @@
-"""The operator for session windows.
-
-A record's session depends on the records that were processed before it. The planner therefore sorts this
-operator's input by watermark.
-"""
+"""The operator for session windows. Its input is sorted first, because sessions depend on record order."""
 
 from __future__ import annotations
 

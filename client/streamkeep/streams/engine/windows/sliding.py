@@ -70,11 +70,8 @@ class SlidingWindows(WindowOperator):
         return (time + 1 for time, _ in map(split_timed_key, self._open) if time <= latest)
 
     def close_future(self) -> None:
-        """At the end of the input, emit all windows that are still open, without advancing event time.
-
-        State is stored as one partial aggregate per key and millisecond. Only the last of each emitted window
-        is deleted, because new windows may need the earlier ones if the application is run again.
-        """
+        """At the end of the input, emit all windows that are still open, without advancing event time."""
+        # Delete only the partial aggregate at each window's end. A later run may need the earlier ones.
         for time, key in self._close(END_OF_TIME):
             self._slices.remove(time, key)
 

@@ -37,22 +37,16 @@ class WindowOperator(StatefulOperator, ABC):
 
     @abstractmethod
     def open_ends(self, latest: int) -> Iterable[int]:
-        """Return the end times of the open windows, omitting windows whose records all have timestamps after
-        `latest`.
-        """
+        """Return the end times of the open windows that have a record at or before the timestamp `latest`."""
 
     def close_future(self) -> None:
-        """At the end of the input, emit and delete the windows that are still open because they end in the
-        future. Event time does not advance."""
+        """At the end of the input, emit and delete all remaining windows, without advancing event time."""
         self.on_time(END_OF_TIME)
 
     def finish(self) -> None:
-        """Close all windows at the end of the input.
-
-        Event time advances just far enough to close them, so that a later run can still open the following
-        windows. It does not advance for windows that lie ahead of the wall clock: if it did, one record with
-        a timestamp far in the future would make all later records late.
-        """
+        """Close all windows at the end of the input."""
+        # Advance event time only as far as needed, so that a later run can open new windows. Ignore future
+        # timestamps, because a single one would make all later records late.
         last_end = max(self.open_ends(self.context.environment.latest_time()), default=NO_TIME)
         self.frontier.time = max(self.frontier.time, last_end + self.window.grace_ms)
         self.on_time(self.frontier.time)

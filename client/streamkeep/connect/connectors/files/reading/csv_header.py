@@ -53,9 +53,8 @@ def _detect_delimiter(lines: list[str], options: CsvOptions) -> str:
 
 
 def _score(rows: list[Fields]) -> tuple[float, int]:
-    """Score how well a candidate delimiter splits the rows; higher is better. The score is the share of rows
-    that have the most common field count, followed by that count.
-    """
+    """Score a candidate delimiter by how evenly it has split `rows`. Higher is better."""
+    # The score is (share of rows with the most common field count, that count).
     widths = Counter(len(row.cells) for row in rows if len(row.cells) > 1)
     if not widths or (len(rows[0].cells) < 2 and 2 * widths.total() < len(rows)):
         return 0, 0

@@ -17,8 +17,9 @@ class CsvOptions:
     delimiter: str | None = None
     """CSV: the character between fields. Default: comma, semicolon, tab or `|`, detected per file."""
     quoting: bool | None = None
-    """CSV: whether fields can be enclosed in quotes. If unset, they can, but as a guard against stray quotes,
-    a quoted field that seems to contain whole rows is rejected."""
+    """CSV: whether fields may be enclosed in quotes. The default allows quotes, but rejects a quoted field
+    that appears to span whole rows, which suggests a stray quote.
+    """
     header_line: int | None = None
     """CSV: the line with the column names, counted from 1. Default: detected per file."""
     columns: tuple[str, ...] = ()
@@ -46,8 +47,10 @@ class CsvOptions:
 
 
 class Table(msgspec.Struct, frozen=True):
-    """The detected structure of a CSV file. It is stored with the offset, so that the file is parsed the same
-    way after a restart."""
+    """The detected structure of a CSV file.
+
+    The connector saves it in its source offset, to parse the file the same way after a restart.
+    """
 
     delimiter: str
     padded: bool

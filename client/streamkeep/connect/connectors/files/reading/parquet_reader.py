@@ -21,9 +21,8 @@ _MAX_CHUNK_ROWS = 5_000
 
 
 def parquet_chunks(stream: BufferedIOBase, progress: Progress) -> Iterator[tuple[list[Row], Progress]]:
-    """Yield the rows of a Parquet file in chunks, each with the read position after it. The checksum in every
-    position, which later identifies the file, covers the whole file and not just the rows read so far.
-    """
+    """Yield the rows of a Parquet file in chunks, each with the read position after it."""
+    # The checksum that later identifies the file covers all of it, not just the rows read so far.
     try:
         file = _open(stream, "ns")
         has_int96 = any(file.schema.column(n).physical_type == "INT96" for n in range(len(file.schema)))

@@ -50,20 +50,16 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """CRC-32 of the bytes before `position`."""
     tail_position: int = 0
     tail_checksum: int = 0
-    """CRC-32 of the file up to the offset in the `tail_position` field.
+    """The CRC-32 of the file's first `tail_position` bytes.
 
-    Continuing the CRC from this value verifies the end of the data already read, without rereading the file
-    from its start.
+    It lets the reader check the last bytes that it read for changes, without rereading the whole file.
     """
     lines: int = 0
     """The number of lines read, or of rows for a Parquet file."""
     done: bool = False
     """Whether the file was read to its end, at the size and modification time that this entry records."""
     replaced: bool = False
-    """Whether a different file with the same name has been read since.
-
-    This entry is kept in case the original file reappears under a rotated name.
-    """
+    """Whether another file has taken over this file's name, as happens in log rotation."""
     table: Table | None = None
 
     def after(self, data: bytes, lines: int) -> Progress:

@@ -144,15 +144,16 @@ class Scanner:
 
 
 def _possible_copies(files: list[File]) -> set[File]:
-    """Return the rotated files that may still be duplicates of another listed file. Log rotation copies or
-    compresses a file first, and only then truncates or removes the original."""
+    """Return the files that may be temporary duplicates made by log rotation."""
+    # Rotation copies or compresses a file first, and only then truncates or removes the original.
     originals = Counter(original_name(file.name) for file in files)
     return {file for file in files if file.name not in originals and originals[original_name(file.name)] > 1}
 
 
 def _is_intact(file: File, before: Progress, after: Progress, *, settled: bool) -> bool:
-    """Return whether a chunk that was just read is still valid, since the file may have been modified during
-    the read. `before` and `after` are the read positions at the chunk's start and end.
+    """Return whether a chunk that was just read is unaffected by concurrent changes to the file.
+
+    `before` and `after` are the chunk's start and end. `settled` means that the file was assumed complete.
     """
     signature = signature_of(file.path)
     if signature is None or signature == file.signature:  # a renamed or removed file is still open

@@ -52,11 +52,13 @@ class PartitionedSink(PlannedSink[Contents]):
     `strptime` format. Give one for all time fields in `columns` and `partition_by`, or a table of formats by
     field."""
     metadata: bool = True
-    """Add the columns `_key`, `_partition`, `_offset`, `_timestamp` and `_deleted`. Tombstones need them."""
+    """Add the columns `_key`, `_partition`, `_offset`, `_timestamp` and `_deleted`. Without them, tombstones
+    cannot be written.
+    """
     spreadsheet: bool = True
     """CSV: write a byte order mark, and an apostrophe before text that a spreadsheet would evaluate."""
     flush_seconds: float = 60
-    """Write a partition's buffered records once the oldest has waited this long."""
+    """Write a topic partition's buffered records once the oldest has waited this long."""
     flush_records: int = 250_000
     """Write a partition's buffered records once there are this many."""
     flush_bytes: int = 64 * MIB
@@ -97,10 +99,8 @@ class PartitionedSink(PlannedSink[Contents]):
         """Return the folder or bucket to write to, without connecting. Raises ValueError for bad settings."""
 
     async def open(self) -> None:
-        """Raise Refused if the worker's policy forbids the folder, or if the format is Parquet and pyarrow is
-        missing. This must fail early, because a write that has begun is always retried with the same
-        settings.
-        """
+        """Raise Refused if the worker's policy forbids the folder, or if Parquet output lacks pyarrow."""
+        # Fail before any write begins, because a write is always retried with its original settings.
         if isinstance(self._destination, Folder):
             self.context.policy.checked_file(str(self._destination.root))
         if self.format == "parquet":
@@ -116,7 +116,10 @@ class PartitionedSink(PlannedSink[Contents]):
         return Batching(self.flush_records, self.flush_bytes, self.flush_seconds, self.buffer_bytes)
 
     async def encode(self, span: Range, records: Sequence[Record]) -> Contents:  # noqa: ARG002
-        """Group the records by output folder. Raises Rejected for records that cannot be written."""
+        """Arrange the records into the contents of output files, by folder.
+
+        Raises Rejected for records that cannot be written.
+        """
         return await asyncio.to_thread(self._layout.arrange, records)
 
     async def store(self, span: Range, encoded: Contents) -> None:

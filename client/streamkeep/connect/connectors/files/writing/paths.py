@@ -64,11 +64,9 @@ def folder_of(levels: list[Level], row: dict[str, Any], timestamp_ms: int | None
 
 
 def path_of(span: Range, folder: str, connector_id: str, extension: str) -> str:
-    """Return the path of the file for a range of offsets. A retry of the range gets the same path.
-
-    The name includes a hash, so that different files with the same offsets do not collide. They can come from
-    different connectors, from a recreated topic, or from folders whose names differ only in letter case.
-    """
+    """Return the path of the file for a range of offsets. A retry of the range gets the same path."""
+    # The hash separates files of different connectors, of a recreated topic, and of folders whose names
+    # differ only in letter case.
     topic, number, topic_id = span.partition
     tag = hashlib.sha256(f"{connector_id}/{topic_id}/{folder}".encode()).hexdigest()[:12]
     return f"{topic}/{folder}{topic[:100]}-{number}-{span.start:012}-{span.end:012}-{tag}.{extension}"

@@ -37,8 +37,8 @@ class Member(Struct, frozen=True):
     virtual_generated: frozenset[str]
     filenode: int
     attachment: int
-    """A number that changes when this partition, or a partition that contains it, is detached and attached
-    again.
+    """A number that changes when this PostgreSQL partition or one of its parents is detached and
+    reattached.
     """
     was_attached: bool
     """Whether this partition was added with ATTACH PARTITION. If not, all its rows were written while it was
@@ -80,7 +80,7 @@ class Definition(Struct, frozen=True):
     may_select: bool
     has_policies: bool
     membership: int
-    """The oid of the table's own entry in the publication, or 0 if it has none."""
+    """The oid of the catalog row that adds this table to the publication, or 0 if there is none."""
     is_covered: bool
     """Whether the publication includes the table by name, by schema, or through FOR ALL TABLES."""
     coverage: str

@@ -25,11 +25,8 @@ def fingerprint(table: Definition, types: Iterable[StoredType]) -> Fingerprint:
 
 
 def with_fingerprint(captured: Captured, new: Fingerprint) -> Captured:
-    """Return a copy of a table's replication state, with `new` as its summary of the table's catalog entries.
-
-    The type definitions from the old summary are kept, because unread changes may use a type that has since
-    been dropped.
-    """
+    """Return a copy of a table's replication state, updated to the catalog state `new`."""
+    # Keep the old type definitions, because changes still in the WAL may use a type that was dropped.
     old = captured.fingerprint
     types = {each.oid: each for each in (*(old.types if old else ()), *new.types)}
     return replace(captured, fingerprint=replace(new, types=tuple(sorted(types.values()))))
@@ -59,8 +56,10 @@ def suspect_heaps(old: Fingerprint, table: Definition, new: Fingerprint) -> set[
 
 
 def has_lost_rows(old: Fingerprint, new: Fingerprint, suspects: Collection[int]) -> bool:
-    """Return whether the table may have lost rows between the catalog states `old` and `new` without the
-    replication stream reporting it. That happens when a partition is removed, replaced or truncated.
+    """Return whether one of a table's PostgreSQL partitions was removed, replaced or truncated.
+
+    `old` and `new` are the catalog states to compare. `suspects` are the oids of partitions whose rows may
+    have changed.
     """
     unchanged = {heap.oid for heap in new.heaps if heap.oid not in suspects}
     return any(oid not in unchanged for oid in _rewritten(old, new) | {heap.oid for heap in old.heaps})
@@ -79,10 +78,10 @@ def after_truncate(captured: Captured) -> Captured:
 
 
 def with_partition(captured: Captured, oid: int) -> Captured:
-    """Return a table's replication state with the partition `oid`, seen in the replication stream, added to
-    its known partitions. If the partition is dropped before the next catalog lookup, its removal is still
-    noticed.
+    """Return a table's replication state with the PostgreSQL partition `oid` added to its known
+    partitions.
     """
+    # Recording it now ensures that a drop before the next catalog lookup is noticed.
     old = captured.fingerprint
     if old is None or any(heap.oid == oid for heap in old.heaps):
         return captured

@@ -62,9 +62,10 @@ def table_warnings(table: Definition, listed: Collection[TableName]) -> Iterator
 
 
 def _unpublished_columns(table: Definition, member: Member) -> frozenset[str]:
-    """Return the generated columns of `member` (the table or one of its partitions) that PostgreSQL does not
-    publish, and therefore does not allow in a replica identity. Old servers do not check, so the set is empty
-    for them."""
+    """Return the generated columns that PostgreSQL forbids in the replica identity of `member`.
+
+    `member` is the table or one of its partitions.
+    """
     if table.server_version < _FIRST_VERSION_THAT_CHECKS_GENERATED_COLUMNS:
         return frozenset()
     return member.virtual_generated if table.publishes_generated else member.generated

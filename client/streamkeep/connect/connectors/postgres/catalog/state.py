@@ -49,13 +49,13 @@ class CatalogState:
         ]
 
     async def copy_to_restart(self, captured: Captured, *, keeps_rows: bool) -> Captured | None:
-        """Decide whether a table must be copied to its topic again, because its rows have changed in ways
-        that the replication stream does not report. Return the replication state to start that copy with, or
-        None if no copy is needed.
+        """Return the replication state from which to copy a table to its topic again, or None if no copy is
+        needed.
 
-        If a fully copied table has only lost rows, the topic just needs tombstones for them. `captured` is
-        then returned unchanged, so that the loss is detected again if writing the tombstones is interrupted.
+        A copy is needed if rows have changed in ways that the replication stream does not report.
         """
+        # A fully copied table that has only lost rows just needs tombstones. Its state is returned unchanged,
+        # so that the loss is detected again if writing them is interrupted.
         old, new = captured.fingerprint, self.fingerprints[captured.table]
         if old is None or old == new:
             return None

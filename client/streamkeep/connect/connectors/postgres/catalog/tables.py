@@ -150,7 +150,9 @@ async def empty_relations(database: Database, oids: Iterable[int]) -> set[int]:
 
 
 def from_clause(table: Table) -> str:
-    """Return the table's name for a FROM clause that includes its partitions but not inheriting tables."""
+    """Return the FROM clause text for a table. It covers partitions, but not child tables that use
+    INHERITS.
+    """
     return f"{'' if table.is_partitioned else 'only '}{TableName(table.schema, table.name)}"
 
 

@@ -84,8 +84,8 @@ class Snapshot:
 
 @asynccontextmanager
 async def take_snapshot(server: Server) -> AsyncIterator[Snapshot]:
-    """Open a snapshot of the database at a known WAL position. Only creating a replication slot gives such a
-    snapshot, so a temporary slot is held until the snapshot has been imported."""
+    """Open a snapshot of the database at a known WAL position."""
+    # Only creating a replication slot gives such a snapshot, so a temporary slot exports it.
     async with server.connect() as database:
         async with server.connect(replication="database") as exporter:
             name = f"streamkeep_snapshot_{exporter.connection.info.backend_pid}"

@@ -1,5 +1,4 @@
-"""Finds the keys that are still in a topic although their rows are gone from the table. Copying the table
-again would not delete them."""
+"""Finds the keys that are still in a topic although their rows are gone from the table."""
 
 from __future__ import annotations
 
@@ -26,10 +25,9 @@ class StaleKeys:
 
     def __init__(self, keys: sqlite3.Connection, snapshot: Snapshot, layout: Layout, output: Format) -> None:
         self.may_delete_live_rows = False
-        """Whether some keys that look stale (in the topic but not in the table) may belong to existing rows.
+        """Whether deleting the topic's keys that match no table row could remove live data.
 
-        This is set when a row's key is not found in the topic. A transform may have rewritten that key, and
-        the rewritten key would then look stale.
+        That is possible if a transform rewrites the keys.
         """
         self._keys = keys
         self._snapshot = snapshot

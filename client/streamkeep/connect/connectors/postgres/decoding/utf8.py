@@ -22,11 +22,8 @@ def is_utf8(row: Row) -> bool:
 
 
 def split_invalid(events: Iterable[Event]) -> tuple[list[Event], list[tuple[Record, str]]]:
-    """Return the events that are valid UTF-8, and a rejected record with its reason for each of the others.
-
-    An invalid value in an event's old row is omitted instead, so that an update or delete that repairs the
-    row is still replicated.
-    """
+    """Split change events into those with valid UTF-8 and those to reject, each with a reason."""
+    # Invalid text in the old row is just omitted, so that a change that repairs the row is replicated.
     valid, rejected = [], []
     for event in events:
         if is_utf8(event.new or event.layout.key_of(event.old)):

@@ -65,8 +65,8 @@ def _bytea(text: bytes) -> str:
 
 
 def _money(scale: int, text: bytes) -> str:
-    """Convert a `money` value in any locale's format to a decimal string. The session cannot use a fixed
-    locale, because `lc_monetary` determines what the stored integer means."""
+    """Convert a PostgreSQL `money` value in any locale's format to a decimal string."""
+    # The connection cannot fix the locale, because `lc_monetary` determines what the stored integer means.
     sign = "-" if b"-" in text or b"(" in text else ""
     digits = re.sub(rb"\D", b"", text).decode()
     return format(Decimal(f"{sign}{digits}e-{scale}"), "f")

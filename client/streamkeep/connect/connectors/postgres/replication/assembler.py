@@ -34,10 +34,10 @@ _TOAST_BYTES = 2 * KIB
 class Assembler:
     """Collects replication messages into the row events of complete transactions.
 
-    The `offset` attribute is the connector's offset after the events that `take` returns: a WAL position and
-    the list of replicated tables. If the replication stream alone cannot keep a topic in sync with its table,
-    the table is removed from that list, which makes the connector copy it again.
+    It also tracks the connector's offset: the WAL position and the list of replicated tables.
     """
+
+    # A table whose topic cannot be kept in sync is dropped from that list, so that it is copied again.
 
     def __init__(self, offset: Offset, *, ignore_truncate: bool = False) -> None:
         self.offset = offset

@@ -19,8 +19,7 @@ _RECEIVE_BYTES = MIB // 4
 
 
 class ReplicationStream:
-    """Receives replication messages. It reads only on demand, so that a slow cluster slows the server down
-    through TCP backpressure."""
+    """Receives replication messages from PostgreSQL. It reads only on demand, which provides backpressure."""
 
     def __init__(self, replication: Database, clock: Clock) -> None:
         self.received: deque[bytes] = deque()
@@ -57,9 +56,8 @@ class ReplicationStream:
         self._libpq.flush()
 
     def abort(self, failure: BaseException) -> None:
-        """Disconnect immediately, and make later calls raise `failure`. The disconnect is not left to the
-        next read, because PostgreSQL cannot shut down while a replication client is connected.
-        """
+        """Disconnect immediately, and make later calls raise `failure`."""
+        # PostgreSQL cannot shut down while a replication client is connected.
         if self._failure is None:
             self._stop_waiting()
             self._failure = failure

@@ -82,12 +82,9 @@ class Health:
         return "ready"
 
     async def _advance_standby(self) -> str:
-        """Make the primary write a WAL record that lets the replication slot advance, and return the failover
-        status message.
-
-        A standby's copy of the slot stays temporary until the slot advances, which never happens by itself in
-        an idle database.
-        """
+        """Help a standby finish synchronizing the replication slot, and return a status text for the user."""
+        # The standby's copy stays temporary until the slot advances. In an idle database, that needs a WAL
+        # record.
         state = "not ready: the standby's copy of the slot is still temporary"
         try:
             await self._database.run("select pg_log_standby_snapshot()")

@@ -66,8 +66,9 @@ class Installation:
             raise _lost_changes(gap)
 
     async def unpublish_unsafe_and_check(self) -> None:
-        """Remove from the publication any table on which PostgreSQL now rejects UPDATE and DELETE because it
-        is published, as after its primary key was dropped. Then run `check`.
+        """Unpublish the tables whose publication blocks UPDATE and DELETE, and then run `check`.
+
+        A table gets into that state if its primary key is dropped, for example.
         """
         for name in await self._publication.withdraw_unsafe_tables():
             _log.warning(
@@ -104,10 +105,9 @@ class Installation:
         await self._publication.drop()
 
     async def _server_problems(self, tables: Mapping[TableName, Definition]) -> list[Problem]:
-        """Return the problems with the server's settings and the role's privileges. If the replication slot
-        already exists, what is needed only for copying tables is not checked, so that it cannot stop the
-        connector from streaming.
-        """
+        """Return the problems with the server's settings and the role's privileges."""
+        # Once the slot exists, skip the checks that matter only for copying tables: they must not stop
+        # streaming.
         if await self.slot.state():
             return await prerequisites.server_problems(self.database, new_slots=0)
         new_slots = 2 if self.settings.initial_snapshot else 1

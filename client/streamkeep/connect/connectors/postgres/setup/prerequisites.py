@@ -22,8 +22,7 @@ select current_user as role, datname as database, current_setting('wal_level') a
 from pg_roles, pg_database where rolname = current_user and datname = current_database()
 """
 _CONNECTIONS_WHILE_COPYING = 2
-"""The number of ordinary connections, and also of replication connections, that a table copy uses. Some
-PostgreSQL releases count both kinds against a connection limit."""
+"""Copying a table uses this many ordinary connections, plus as many replication connections."""
 _COMPLETE_ENCODINGS = ("UTF8", "LATIN1", "LATIN2", "LATIN9")
 
 
