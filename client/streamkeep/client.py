@@ -109,7 +109,10 @@ def client_for(
     if not isinstance(bootstrap, Client):
         return Client(bootstrap, tls=tls, credentials=credentials, **options)
     if tls is not None or credentials is not None:
-        raise ValueError("a shared Client has its own connections: give tls and credentials to the Client")
+        raise ValueError(
+            "`tls` and `credentials` cannot be combined with a shared Client; "
+            "give tls and credentials to the Client when you create it"
+        )
     return bootstrap
 
 
@@ -147,7 +150,9 @@ def _network_of(
 
         return client_network(security.tls, security.credentials, client_id)
     if security.tls is not None:
-        raise ValueError("TLS needs a real network: start a test cluster with secure=True")
+        raise ValueError(
+            "an in-memory network does not support TLS; to test TLS, start a test cluster with secure=True"
+        )
     from streamkeep_common.seams.memory.network import MemoryNetwork
 
     return given or MemoryNetwork()

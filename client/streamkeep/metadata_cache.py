@@ -172,7 +172,10 @@ class MetadataCache:
 
     def _silence(self, name: str, timeout_s: float) -> StreamkeepError:
         if self.view.stale:
-            return NoQuorumError(f"topic '{name}' is not known to the coordinators that can be reached")
+            return NoQuorumError(
+                f"topic '{name}' is not known to the coordinators that can be reached, but their metadata "
+                "may be out of date; try again once a majority of the coordinators is reachable"
+            )
         return TimedOutError(f"no coordinator returned metadata for topic '{name}' within {timeout_s:g} s")
 
     def hint(self, topic: str, topic_id: bytes, partition: int, leader: LeaderHint | None) -> bool:

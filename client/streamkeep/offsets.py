@@ -124,7 +124,10 @@ async def _refresh_from_quorum(client: Client, timeout_s: float) -> None:
         async with asyncio.timeout(timeout_s):
             error = await client.metadata.refresh(at_once=True)
     except TimeoutError:
-        raise TimedOutError("no coordinator confirmed the partition leader in time") from None
+        raise TimedOutError(
+            "no coordinator confirmed the partition leader in time; check that the coordinators are "
+            "reachable, and try again"
+        ) from None
     if error is not None:
         raise error
     if client.metadata.view.stale:

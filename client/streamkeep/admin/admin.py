@@ -1615,7 +1615,10 @@ class Admin:
         _raise_if_refused(answer)
         ours = self._client.coordinators.cluster_id
         if ours not in ("", answer.cluster_id):
-            raise ClusterMismatchError(f"this is the quorum of cluster {answer.cluster_id}, not of {ours}")
+            raise ClusterMismatchError(
+                f"the coordinator that answered belongs to cluster {answer.cluster_id}, not to {ours}; "
+                "check the bootstrap addresses"
+            )
 
     async def add_coordinator(self, coordinator_id: int, address: str) -> ChangeQuorumResponse:
         """Add a running coordinator with an empty data directory. It joins as a learner and becomes a voter

@@ -365,7 +365,7 @@ class Fetcher:
         elif now_s - self._leaderless_since_s > _LEADERLESS_S and not self._has_warned:
             self._has_warned = True
             error = LeaderNotAvailableError(f"{topic_partition} has no leader")
-            _logger.warning("waiting for records: %s", error)
+            _logger.warning("cannot fetch, still retrying: %s", error)
 
     def _new_route(self) -> Route:
         rng = self._client.rng

@@ -959,7 +959,7 @@ class Member:
         commits = self._checked_commits()
         if given is None and commits.uncommitted.is_rewound:
             raise InvalidTransactionStateError(
-                "the last abort rewound this consumer, and it has not been read since",
+                "cannot commit offsets: the last abort rewound this consumer, and it has not read since",
                 advice="Discard the records you hold and iterate again, or they will be processed twice.",
             )
         if given is None and commits.is_failing and commits.has_unprocessed():

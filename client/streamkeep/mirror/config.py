@@ -242,7 +242,10 @@ def _endpoint_of(given: object, find_context: FindContext | None) -> Endpoint:
             )
         return Endpoint(bootstrap, kafka=_kafka_properties(given.get("kafka", {})))
     if "kafka" in given:
-        raise LinkFileError(f"the table `kafka` needs an address that starts with {KAFKA_SCHEME}")
+        raise LinkFileError(
+            f"a `kafka` table is only for Kafka clusters, so `bootstrap` needs an address that starts with "
+            f"{KAFKA_SCHEME}"
+        )
     if options.get("tls", "true") != "true":
         raise LinkFileError("`tls` must be true, or left out")
     return Endpoint(bootstrap, ClientSecurity.from_options(options), context=context)

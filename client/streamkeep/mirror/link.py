@@ -187,7 +187,9 @@ class Link:
             except (ClusterMismatchError, AuthorizationFailedError):
                 raise
             except StreamkeepError as error:
-                _logger.info("restarting as the leader of link %s: %s", link, error.message)
+                _logger.info(
+                    "coordinating mirror link %s failed and will be retried: %s", link, error.message
+                )
             await self._clock.sleep(REFRESH_S)
 
     async def _commit(self, topic_partition: TopicPartition, offset: CommittedOffset) -> None:

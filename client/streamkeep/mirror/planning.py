@@ -57,7 +57,7 @@ def check_clusters(
             raise ClusterMismatchError(
                 f"link {config.name} copied topic {topic.name} from cluster {mirror.peer_cluster_id}, but "
                 f"{config.source} is now cluster {source_id}",
-                advice="Check the source's address, or promote or delete the link's mirrors.",
+                advice="Check the source's address. If it is right, fail over or delete the mirror topics.",
             )
 
 

@@ -804,7 +804,10 @@ class Producer(Generic[K, V]):
             buffer, value, key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
         )
         if delivery is None:
-            raise BufferFullError(f"{self._pool.used_bytes} of {self._pool.capacity_bytes} bytes are in use")
+            raise BufferFullError(
+                f"the producer's buffer is full: {self._pool.used_bytes} of {self._pool.capacity_bytes} "
+                "bytes are in use; try again later, or increase `buffer_bytes`"
+            )
         return delivery
 
     async def _append_or_wait(

@@ -236,7 +236,7 @@ class BaseJobs(TransactionJobs, Generic[J]):
     def _stage(self) -> OffsetRanges:
         if self._is_spent:
             raise ValueError(
-                "these jobs were settled during their transaction; do not call ack, retry, reject or "
+                "cannot commit: these jobs already have an outcome; do not call ack, retry, reject or "
                 "release on them, because the commit acknowledges them"
             )
         return self._owner.stage(self._jobs)

@@ -362,7 +362,9 @@ class QueueMember:
         number = settlements.latest
         await self._until(lambda: settlements.answered >= number or settlements is not self._settlements)
         if settlements.answered < number or any(job._lease.settlements is not settlements for job in jobs):
-            raise LeaseLostError(f"queue '{self.queue}' has not confirmed the outcome of the job")
+            raise LeaseLostError(
+                f"queue '{self.queue}' has not confirmed the outcome of the job, so the job may run again"
+            )
         _check_not_lost(jobs)
 
     def identity(self) -> GroupMember:
@@ -441,7 +443,7 @@ class QueueMember:
             raw = leased_records(message, self._definition)
         except CorruptDataError as error:  # On a new stream, the host releases what has not arrived.
             raise UnavailableError(
-                f"a lease was damaged in transit: {error.message}; the broker will deliver its jobs again"
+                f"jobs were corrupted in transit: {error.message}; the broker will deliver them again"
             ) from None
         partition, limit = message.ranges.partitions[0], self.options.max_losses
         lease = Lease(self, self._settlements, partition, message.failures, message.losses, raw, now_s)

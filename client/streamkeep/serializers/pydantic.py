@@ -41,8 +41,8 @@ class PydanticSerializer(Generic[B]):
             lost = _lost_number(value.model_dump(by_alias=True, round_trip=has_json), json.loads(text))
             if lost is not None:
                 raise ValueError(
-                    f"JSON cannot represent {lost}, so it would be read as None: ser_json_inf_nan='strings' "
-                    "in the model's config writes it as text, which is read back"
+                    f"JSON cannot represent {lost}, so it would be read as None; to keep such values, set "
+                    "ser_json_inf_nan='strings' in the model's config"
                 )
         return text.encode()
 

@@ -131,8 +131,8 @@ class Sample:
         for name in self._declared:
             if name not in self._kinds and (similar := sampled.get(name.lower())):
                 _logger.warning(
-                    "no sampled record has the declared field %r; field names are case-sensitive, so its "
-                    "type does not apply to the similarly named field %r",
+                    "no sampled record has the declared field %r; field names are case-sensitive, so did "
+                    "you mean %r?",
                     name,
                     similar,
                 )
@@ -265,7 +265,7 @@ def _exact_double(value: Any) -> float:
         if repr(double := float(text)) == text:
             return double
     if kind_of(value) not in ("integer", "double") and value not in _NON_FINITE:
-        raise ValueError("not a number that a double holds exactly")
+        raise ValueError("the value is not a number that a double holds exactly")
     return float(value)
 
 

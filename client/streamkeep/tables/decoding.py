@@ -137,7 +137,8 @@ class Decoder:
         """
         if self.records_nulled and self.first_error:
             _logger.warning(
-                "%d of the records did not fit their columns and were read with nulls; the first is in %s",
+                "%d of the records did not fit their columns and were read with nulls; "
+                "the first mismatch is in %s",
                 self.records_nulled,
                 self.first_error.problem,
             )

@@ -299,7 +299,10 @@ def _connected(
             bootstrap, request_timeout_ms=timeout_ms, tls=tls, credentials=credentials, client_id=client_id
         )
     if tls is not None or credentials is not None:
-        raise ValueError("a shared Client has its own connections: give tls and credentials to the Client")
+        raise ValueError(
+            "`tls` and `credentials` cannot be combined with a shared Client; "
+            "give tls and credentials to the Client when you create it"
+        )
     return nullcontext(bootstrap)
 
 

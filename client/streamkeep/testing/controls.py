@@ -226,8 +226,8 @@ class Controls:
                     await self._running_client().clock.sleep(_POLL_S)
         except TimeoutError:
             raise TimeoutError(
-                f"could not rebalance group '{group}' within {timeout_s:g} s: the group needs more "
-                "partitions than members, and its members must keep reading"
+                f"could not rebalance group '{group}' within {timeout_s:g} s: check that the group has "
+                "more partitions than members, and that its members keep reading"
             ) from None
         return taken
 

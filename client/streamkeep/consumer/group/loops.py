@@ -192,7 +192,11 @@ class ReadingTask:
             return True
         error = task.exception() if task.done() else None
         if error is not None:  # asyncio no longer reports an exception that has been retrieved.
-            _logger.warning("the last records are not committed: the task that read them raised %r", error)
+            _logger.warning(
+                "the most recent records are not committed and will be read again, because the asyncio "
+                "task that read them raised %r",
+                error,
+            )
         return error is not None
 
     def runs_elsewhere(self) -> bool:

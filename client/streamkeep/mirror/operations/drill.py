@@ -281,7 +281,10 @@ class _Rehearsal:
             async for record in consumer.records(until=await consumer.end_offsets(partitions)):
                 found[record.partition].append(int(record.value or b"-1"))
         if found != [numbers] * _PARTITIONS:
-            raise MirrorOperationError(f"{when}, {topic} has the transactions {found} instead of {numbers}")
+            raise MirrorOperationError(
+                f"the drill failed: {when}, each partition of {topic} should have the test transactions "
+                f"{numbers}, but they have {found}"
+            )
 
     async def _clean_up(self) -> None:
         """Delete the temporary topics and groups from both clusters, including any left by an earlier run."""

@@ -193,7 +193,7 @@ class Promotion:
         if not self._keep_all and not any(map(state.point_of, mirrors)):
             raise MirrorOperationError(
                 f"link {self._link} has stored no restore point for {listed(each.name for each in mirrors)}, "
-                f"so the copy is incomplete",
+                "so the copy is incomplete and may be inconsistent across partitions",
                 advice="Nothing was changed. To use whatever has been copied, add --keep-all.",
             )
         return state

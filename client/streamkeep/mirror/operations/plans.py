@@ -189,12 +189,12 @@ def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
         raise MirrorOperationError(
             f"topic {promoted.name} is in the state {state_name(promoted.mirror.state)} in the destination "
             f"cluster, so there is no failover to fail back from",
-            advice="Finish the failover first. If it went the other way, add or remove --reverse.",
+            advice="Finish the failover first. If the clusters are swapped, add or remove --reverse.",
         )
     if not promoted.mirror.branches or source.mirror.generation > promoted.mirror.generation:
         raise MirrorOperationError(
             f"the latest failover of topic {source.name} was to the source cluster, not from it",
-            advice="Add or remove --reverse.",
+            advice="Add or remove --reverse to swap the source and the destination.",
         )
     check_same_topic(source, promoted)
     if len(source.partitions) > len(promoted.partitions):
@@ -269,7 +269,7 @@ def plan_switchover(sources: Mapping[str, TopicInfo], mirrors: Collection[TopicI
         if source is None or source.mirror.state in MIRROR_STATES:
             raise MirrorOperationError(
                 f"the source cluster has no writable topic {mirror.name}",
-                advice="Name the other topics with --topic, or promote this one with a failover.",
+                advice="Use --topic to switch over without this topic, or promote it with a failover.",
             )
         check_same_topic(source, mirror)
         if is_promoted:

@@ -116,7 +116,10 @@ async def apply(
         for topic, record in zip(topics, records, strict=True):
             known = described.get(topic.name), views[topic.name]
             if any(getattr(each, "mirror", topic.mirror).version < record.version for each in known):
-                raise TimedOutError(f"no coordinator has reported the new state of topic {topic.name}")
+                raise TimedOutError(
+                    f"timed out confirming the change to the mirroring state of topic {topic.name}; "
+                    "run the command again"
+                )
             described[topic.name].mirror.CopyFrom(record)  # A later change must make the next one fail.
         return [described[each.name] for each in topics]
 

@@ -79,7 +79,7 @@ async def switchover(
         report.unchanged_topics = sorted(names.difference(report.topics))
         uncopied = plans.uncopied_topics(old, selected)
         if uncopied and not topics and any(old[each.name].mirror.state == TOPIC_WRITABLE for each in moving):
-            raise MirrorOperationError(f"the link has not copied {listed(uncopied)}", advice=LINK_ADVICE)
+            raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
         if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
             move = _Move(config, source, destination, report, progress)
             await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
@@ -269,7 +269,7 @@ async def _plan_from_kafka(
     if mirrors and not topics:
         uncopied = (await source.describe()).topics.keys() - {each.name for each in selected}
         if uncopied:
-            raise MirrorOperationError(f"the link has not copied {listed(uncopied)}", advice=LINK_ADVICE)
+            raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
     return mirrors, report
 
 
@@ -300,7 +300,7 @@ async def _kafka_positions(
     if gone := names - described.keys():
         raise MirrorOperationError(
             f"Kafka no longer has {listed(gone)}",
-            advice="Name the other topics with --topic, or use a failover.",
+            advice="Use --topic to select only topics that still exist, or use a failover.",
         )
     point = await source.take_point([described[each] for each in sorted(names)])
     if groups := [each.group for each in point.groups if config.selects_group(each.group)]:

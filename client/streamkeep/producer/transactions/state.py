@@ -148,7 +148,7 @@ class TransactionState:
                 await self._ask_host(commit=False)
             if self.phase is Phase.COMMITTED:
                 raise InvalidTransactionStateError(
-                    "the transaction is committed", advice="A commit cannot be undone."
+                    "cannot abort: the transaction is committed", advice="A commit cannot be undone."
                 )
 
     async def leave(self, error: BaseException | None) -> None:
@@ -215,7 +215,8 @@ class TransactionState:
                 reason = await self._session.end(commit=False, timeout_s=timeout_s)
         except (StreamkeepError, TimeoutError) as error:
             _logger.info(
-                "the broker that coordinates transactional id '%s' has not confirmed an abort: %r",
+                "the broker that coordinates transactional id '%s' has not confirmed an abort: %r; "
+                "the transaction will not be committed",
                 self._options.transactional_id,
                 error,
             )

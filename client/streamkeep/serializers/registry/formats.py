@@ -103,7 +103,9 @@ class DescriptorFormat:
         candidates, nested = self._proto.message_type, self._file.message_types_by_name
         for index in indexes:
             if not 0 <= index < len(candidates):
-                raise ValueError(f"the schema has no message at the position {indexes}")
+                raise ValueError(
+                    f"the Protobuf schema has no message type for the record's indexes {indexes}"
+                )
             descriptor = nested[candidates[index].name]
             candidates, nested = candidates[index].nested_type, descriptor.nested_types_by_name
         return ProtobufSerializer(GetMessageClass(descriptor)).decode(data)

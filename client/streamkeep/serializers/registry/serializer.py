@@ -133,7 +133,7 @@ class RegistrySerializer:
         Raises ValueError if the bytes are invalid or name a schema that the registry does not have.
         """
         if not (schema_id := _schema_id(data)):
-            raise ValueError("it does not start with a zero byte and a schema id")
+            raise ValueError("the data does not start with a zero byte and a schema id")
         if isinstance(self._format, MessageFormat):
             return self._format.decode(data[PREFIX_BYTES:])
         if schema_id not in self._decoders and not self._is_missing(schema_id, within_s=2 * MISSING_ID_S):
@@ -215,7 +215,7 @@ class RegistrySerializer:
         """Fetch a registered schema's imports, and build the format for the schema's type."""
         if schema.type not in formats:
             raise SchemaRegistryError(
-                f"schema {schema_id} has the type {schema.type[:20]!r}, which cannot be used here",
+                f"schema {schema_id} has the type {schema.type[:20]!r}, which this serializer cannot use",
                 advice="To write Protobuf, pass the generated message class as `schema`.",
             )
         imports: dict[str, str] = {}

@@ -69,7 +69,7 @@ def test_why_no_records_come_is_told_once_each_time(caplog: pytest.LogCaptureFix
                 await world.sleep(1)
                 assert warnings_in(caplog) == []
                 await world.sleep(30)
-                assert warnings_in(caplog) == ["waiting for records: t-0 has no leader"]
+                assert warnings_in(caplog) == ["cannot fetch, still retrying: t-0 has no leader"]
                 world.cluster.move_leader("t", 0, 1)
                 await world.sleep(1)
 
