@@ -51,12 +51,10 @@ async def failback(
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
-    """After a failover, make the recovered source's topics (default: all) mirrors of the destination's.
+    """Prepare `source` to mirror `destination` after a failover. `topics` defaults to all mirrored topics.
 
-    The committed records that the destination does not have are saved in the source's `<topic>.diverged`, and
-    then removed from their topics. Mirroring can then run from `destination` to `source`. Raises
-    MirrorOperationError, and changes nothing, unless the destination's topics are former mirrors of `source`
-    that were made writable.
+    Committed records that only `source` has are moved to its topic `<topic>.diverged`. Raises
+    MirrorOperationError, and changes nothing, if the topics did not fail over from `source`.
     """
 
     async def attempt() -> Report:
@@ -89,10 +87,10 @@ class _Plan(NamedTuple):
 
 
 class Demotion:
-    """Turns topics in a link's source cluster into mirrors of their promoted copies, and records the changes
-    in `report`.
+    """Turns the source cluster's topics into mirrors after the destination has taken over as the writable
+    side.
 
-    `pairs` has the description of each topic in the source cluster and in the destination cluster.
+    Each item of `pairs` is (source topic, destination topic). The changes are recorded in `report`.
     """
 
     def __init__(
@@ -119,9 +117,8 @@ class Demotion:
         self._progress = progress
 
     async def run(self, *, dry_run: bool = False) -> None:
-        """Turn the old source's topics into mirrors of the destination's. They are closed to producers, and
-        any records that the destination lacks are saved and then truncated. A dry run only reports what would
-        change.
+        """Close the source's topics to producers, and turn them into mirrors of the destination's. Records
+        that only the source has are saved, then truncated. A dry run only reports what would change.
         """
         self._report.topics = [each.name for each in self._old]
         if dry_run:
@@ -152,8 +149,8 @@ class Demotion:
         await apply(self._source, self._old, changes)
 
     async def _plan(self, *, saves: bool) -> dict[TopicPartition, _Plan]:
-        """Decide where each partition is truncated. If `saves` is true, also save the committed records that
-        this removes in `<topic>.diverged`.
+        """Decide where to truncate each partition. With `saves`, also copy the committed records that would
+        be lost to `<topic>.diverged`.
         """
         partitions = plans.partitions_in(self._old)
         starts = await offsets_of(self._source, partitions, "earliest")
@@ -260,11 +257,8 @@ class Demotion:
 async def _common_end(
     source: ClusterSource, partition: SourcePartition, branch: MirrorBranch, checkpoint: MirrorCheckpoint
 ) -> int:
-    """Return the offset below which the old source's log agrees with that of its promoted mirror.
-
-    That is normally `branch`, the offset at which the failover left the source's log. It is lower if the
-    source has since lost records in an unclean election.
-    """
+    """Return the offset at which the two clusters' logs of a partition diverge after a failover."""
+    # Normally this is `branch.offset`. It is lower if an unclean election has since cost the source records.
     offset, epoch = branch.offset, branch.source_epoch
     while epoch != UNKNOWN_EPOCH:
         found_epoch, end_offset = await source.epoch_end(partition, epoch)
