@@ -72,12 +72,10 @@ async def failback(
 
 
 class _Plan(NamedTuple):
-    """The plan for one partition in a failback, which makes the original cluster mirror the one that took
-    over.
+    """How to turn one partition of the original cluster into a mirror after a failover.
 
-    `cut` is the truncation that the partition needs, if any. `epoch` is the leader epoch that its last
-    remaining record has in the cluster that took over. The two clusters have the same records below
-    `common_end`.
+    `cut` is the truncation that it needs, if any. `epoch` is the other cluster's leader epoch for the last
+    record that is kept. The two clusters have the same records below `common_end`.
     """
 
     change: PartitionChange
