@@ -75,5 +75,5 @@ def test_an_index_file_brings_the_index_back_and_nothing_else_passes_for_it(
         changed[data.draw(st.integers(0, len(good) - 1))] ^= 1 << data.draw(st.integers(0, 7))
         with pytest.raises(BrokenIndexError):
             kind.decode(bytes(changed), BASE, size)
-    with pytest.raises(BrokenIndexError, match="kind"):
+    with pytest.raises(BrokenIndexError, match="index type"):
         TimeIndex.decode(files[0], BASE, size)
