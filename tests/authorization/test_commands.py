@@ -132,7 +132,7 @@ def test_mistakes_are_said(as_admin, admin):
         ("acl add User:admin --operation all --cluster --deny", 0, "is a super user"),
         ("acl check User:ann write --topic payments", 1, "case-sensitive"),
         ("acl remove User:ann --role writer --topic payments", 3, "there is no rule"),
-        ("acl add User:ann --role operator --topic payments", 2, "no rule that takes --topic"),
+        ("acl add User:ann --role operator --topic payments", 2, "--topic does not apply"),
         ("acl add User:ann --role reader", 2, "needs --topic"),
         ("user create bob", 2, "--new-password-file"),
         ("user create bob --new-password-file /dev/null", 2, "empty"),

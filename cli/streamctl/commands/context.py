@@ -70,7 +70,9 @@ def _refuse_bootstrap(context: click.Context, _parameter: click.Parameter, value
     """Reject --bootstrap, explaining that this command takes the addresses as a positional argument."""
     if value is not None:
         raise click.UsageError(
-            f"pass the addresses after the name, as in `{context.command_path} test {value}`", context
+            "this command has no --bootstrap option; pass the addresses after the name of the context, "
+            f"as in `{context.command_path} test {value}`",
+            context,
         )
 
 

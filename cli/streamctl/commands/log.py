@@ -102,5 +102,5 @@ def verify(invocation: Invocation, /, *, path: Path) -> None:
         emit(invocation, data, Table(("BYTE", "OFFSET", "FILE", "PROBLEM"), rows))
     if findings:
         regions = counted(len(findings), "damaged region")
-        raise CommandError(f"{path} has {regions}; readers are never given damaged records")
+        raise CommandError(f"{path} has {regions}; the records in the damaged parts cannot be read")
     note(f"No problems found in {path}.")

@@ -133,7 +133,7 @@ def _password(name: str, file: BinaryIO | None, variable: str | None) -> str:
 
     check_user_name(name)
     if file is not None and variable is not None:
-        raise ValueError("give either --new-password-file or --new-password-env")
+        raise ValueError("--new-password-file and --new-password-env cannot be used together")
     if file is not None:
         return _decoded(file.read(MAX_PASSWORD_BYTES + 1))
     if variable is not None:

@@ -112,7 +112,7 @@ def last(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregat
 def collect(limit: int, of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
     """Collect a list of the earliest `limit` values, in the order of their timestamps."""
     if not isinstance(limit, int) or limit < 1:
-        raise ValueError(f"the first argument of collect is a limit of at least 1, not {limit!r}")
+        raise ValueError(f"the first argument of collect must be a limit of at least 1, not {limit!r}")
     return Aggregate(
         "collect",
         of,

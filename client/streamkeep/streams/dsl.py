@@ -419,7 +419,9 @@ class Table(Generic[K, V]):
 
     def _join(self, other: Table[K, Any], join: Join, value: Any, name: str) -> Table[K, Any]:
         if not isinstance(other, Table):
-            raise TypeError("a table joins another table; with a stream, write stream.join(table, ...)")
+            raise TypeError(
+                "a table can only join another table; to join a stream, write stream.join(table, ...)"
+            )
         inputs = (self._partitioned(), other._partitioned())
         step = self._graph.stateful(
             Role.TABLE_JOIN, join.kind, inputs, TableJoin, join, name=name, value=codec_of(value)
@@ -433,7 +435,7 @@ class Table(Generic[K, V]):
             raise TopologyError(
                 f"table '{self._step.topic}' has everywhere=True, so every process would emit its "
                 "changes: each holds the whole table, and the results would be duplicated",
-                advice="Join a stream with it, or read it without everywhere=True.",
+                advice="Use this table only in stream.join(table, ...), or remove everywhere=True.",
             )
         return self._step
 

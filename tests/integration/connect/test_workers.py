@@ -121,7 +121,7 @@ def test_a_restricted_worker_refuses_what_it_may_not_use(operator):
     assert "--allow-code" in other["error"] and "--allow-env" in shop["error"]
     operator("restart", "other")
     assert operator.wait_for("refused", "other")[0]["since_ms"] > other["since_ms"]
-    assert "--force skips it" in operator("delete", "other", expect=1).err
+    assert "--force skips the cleanup" in operator("delete", "other", expect=1).err
 
 
 def test_a_second_run_takes_over_and_stores_no_settings(cluster, operator, tmp_path):

@@ -38,7 +38,7 @@ def role_acls(
         rules = _read(role)
         open_types = {rule["resource"] for rule in rules if "name" not in rule}
         if unused := sorted(kind for kind, given in names.items() if given and kind not in open_types):
-            raise ValueError(f"the role has no rule that takes --{unused[0]}")
+            raise ValueError(f"--{unused[0]} does not apply to the chosen role; omit the option")
         return [acl for rule in rules for acl in _expand(rule, principal, names, prefix=prefix, host=host)]
     except ValueError as error:
         raise ValueError(f"role {role}: {error}") from None
@@ -55,7 +55,7 @@ def _read(role: str) -> list[dict[str, Any]]:
     document = tomllib.loads(content.decode("utf-8-sig"))
     rules = document.pop("rule", None)
     if document or not (rules and isinstance(rules, list) and all(isinstance(each, dict) for each in rules)):
-        raise ValueError("a role file consists of [[rule]] tables")
+        raise ValueError("invalid role file: a valid one consists of [[rule]] tables and nothing else")
     for rule in rules:
         _check(rule)
     return rules

@@ -182,7 +182,7 @@ def worker(
     from streamkeep.connect.policy import UNRESTRICTED, Policy
 
     if (allow_env or allow_files) and not allow_code:
-        raise click.UsageError("a restricted worker needs --allow-code, or it could run no connector")
+        raise click.UsageError("--allow-env and --allow-files require --allow-code")
     policy = Policy(allow_code, allow_env, allow_files) if allow_code else UNRESTRICTED
     running.worker(invocation, policy, session_timeout, metrics_listen)
 

@@ -94,7 +94,7 @@ def remove(
         if entry.runner and entry.has_delete_hook and definition is None and not force:
             raise CommandError(
                 f"'{name}' was started by `run`, so its settings are not stored; give its file or the "
-                "arguments of `run` in place of its name, or --force to skip cleaning up the external system",
+                "arguments of `run` instead of the name. Or use --force to skip external cleanup",
                 ExitCode.USAGE,
             )
         return entry
@@ -129,7 +129,9 @@ async def _until_cleaned(log: ControlLog, entry: Entry) -> None:
     while (current := log.state.entry(entry.definition.name)) and current.id == entry.id:
         for view in task_views(log, entry, await live_workers(log)):
             if view.status.state == "refused":
-                raise CommandError(f"cleaning up failed: {view.status.error}; --force skips it")
+                raise CommandError(
+                    f"cleaning up the external system failed: {view.status.error}; --force skips the cleanup"
+                )
         await log.client.clock.sleep(_POLL_S)
         await log.catch_up()
 
@@ -139,7 +141,7 @@ async def _with_timeout(invocation: Invocation, name: str, work: Awaitable[None]
         await asyncio.wait_for(work, invocation.timeout or STALL_TIMEOUT_S)
     except TimeoutError:
         raise TimeoutError(
-            f"the change is stored, but not complete; see streamctl connect status {name}"
+            f"the change was saved but has not taken effect yet; see `streamctl connect status {name}`"
         ) from None
 
 

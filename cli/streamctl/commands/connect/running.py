@@ -79,7 +79,7 @@ async def _with_metrics(work: Callable[[], Awaitable[T]], connection: Connection
         from streamctl.commands.connect.metrics import serve_during
     except ModuleNotFoundError as error:
         raise CommandError(
-            "--metrics-listen needs an extra: pip install '/path/to/streamkeep[server]'"
+            "--metrics-listen needs the 'server' extra: pip install '/path/to/streamkeep[server]'"
         ) from error
     return await serve_during(work, connection, address)
 

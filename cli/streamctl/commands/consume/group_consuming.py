@@ -146,6 +146,6 @@ def group_start(position: Position) -> GroupStart:
     if position.kind in (Kind.START, Kind.END):
         return "earliest" if position.kind is Kind.START else "latest"
     raise CommandError(
-        "a new group begins at start, end or @TIME; use `streamctl group reset` for other offsets",
+        "a new group's position must be 'start', 'end' or '@TIME'; see `streamctl group reset`",
         ExitCode.USAGE,
     )

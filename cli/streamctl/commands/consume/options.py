@@ -104,7 +104,7 @@ class ConsumeOptions:
         _refuse_two(forms, "the output format")
         if self.null is not None and (self.framing is not None or invocation.is_data):
             raise click.UsageError(
-                "--null cannot be used with JSON, YAML or --framing, which have their own null"
+                "--null cannot be used with JSON, YAML or --framing, which can already represent nulls"
             )
         if self.parse_json and not invocation.is_data:
             raise click.UsageError("--parse-json needs -o json or -o yaml")

@@ -57,7 +57,7 @@ def demo(invocation: Invocation, /, *, streams: bool, console: bool) -> None:
     show(invocation, outcome)
     if not outcome.is_complete:
         raise CommandError(
-            f"{outcome.missing} departures are missing and {outcome.surplus} are duplicated; "
+            f"{outcome.missing} demo records are missing and {outcome.surplus} are duplicated; "
             "please report this as a bug"
         )
 

@@ -69,7 +69,7 @@ class Tally:
         """Add departures, encoded as JSON by `as_json`, to the totals. Raises ValueError for other values."""
         for value in values:
             if value is None:
-                raise ValueError("a departure must not be null")
+                raise ValueError("a flight record in the demo topic has a null value")
             departure = json.loads(value)
             carrier = self.carriers.setdefault(departure["carrier"], CarrierTally())
             carrier.departures += 1

@@ -113,7 +113,7 @@ async def run_detached(invocation: Invocation, supervisor: Supervisor, store: Cl
 def check_console(*, detach: bool) -> None:
     """Check before the cluster starts that --console can be honored, and raise an error if not."""
     if detach:
-        raise click.UsageError("--console runs until Ctrl-C; after `dev --detach`, run `streamctl console`")
+        raise click.UsageError("--console cannot be used with --detach; run `streamctl console` afterwards")
     require_console()
 
 

@@ -118,7 +118,10 @@ def _check_health(link: MirrorStatus, max_lag_s: float) -> None:
         raise CommandError(f"link {link.name} has no topics", ExitCode.UNHEALTHY)
     for topic in (each for each in link.topics if each.state == "copying"):
         if topic.lag_s is None:
-            raise CommandError(f"topic {topic.topic} has no complete restore point yet", ExitCode.UNHEALTHY)
+            raise CommandError(
+                f"topic {topic.topic} has no complete restore point yet; wait for the link to catch up",
+                ExitCode.UNHEALTHY,
+            )
         if topic.lag_s > max_lag_s:
             raise CommandError(f"topic {topic.topic} lags by {topic.lag_s:.1f} s", ExitCode.UNHEALTHY)
 

@@ -191,7 +191,7 @@ def check_name(name: str) -> None:
     from streamkeep.mirror.config import check_link_name
 
     if name.endswith(".toml"):
-        raise click.UsageError("this command takes the `name` from the link file, not the file itself")
+        raise click.UsageError("expected a mirror link's name, not a file; use the file's 'name' setting")
     with usage_errors():
         check_link_name(name)
 

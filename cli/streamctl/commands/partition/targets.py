@@ -90,7 +90,9 @@ def _planned(item: Mapping[str, Any]) -> tuple[tuple[str, int], Target]:
     replicas = tuple(map(_number, item["replicas"]))
     directories = _directories(map(_text, item.get("log_dirs") or [ANY_DIRECTORY] * len(replicas)))
     if len(directories) != len(replicas):
-        raise ValueError(f"{len(directories)} log_dirs for {len(replicas)} replicas")
+        raise ValueError(
+            f"expected one entry per replica, got {len(directories)} log_dirs for {len(replicas)} replicas"
+        )
     return (_text(item["topic"]), _number(item["partition"])), Target(replicas, directories)
 
 

@@ -56,7 +56,9 @@ class ProduceOptions:
         if self.topic is None and not self.is_json:
             raise click.UsageError("TOPIC is missing; it can be omitted only with --json")
         if self.repartition and not self.is_json:
-            raise click.UsageError("--repartition requires --json")
+            raise click.UsageError(
+                "--repartition requires --json, because only JSON input has a partition field"
+            )
         if self.repartition and self.partition is not None:
             raise click.UsageError("-p and --repartition cannot be used together")
         self._check_form()

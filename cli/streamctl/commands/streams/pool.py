@@ -90,8 +90,8 @@ class Pool:
             if len(self._restarts_s) == _MAX_RESTARTS and now_s - self._restarts_s[0] < _RESTART_WINDOW_S:
                 self._fail(
                     CommandError(
-                        f"process {exited}, after {_MAX_RESTARTS} others within a minute had also failed, "
-                        "so it is not restarted; check the output above for the cause"
+                        f"process {exited}. More than {_MAX_RESTARTS} processes failed within a minute, "
+                        "so restarts have stopped; check the output above for the cause"
                     )
                 )
                 return

@@ -209,7 +209,7 @@ def _abort_hanging(invocation: Invocation, where: str, *, yes: bool, dry_run: bo
         )
     if not found:
         raise CommandError(
-            f"{where} has no hanging transaction to abort: any transaction that is open there has a "
+            f"{where} has no hanging transaction to abort: a transaction is hanging only if it has no "
             "known transactional ID",
             ExitCode.NOT_FOUND,
         )

@@ -67,7 +67,7 @@ async def connector(visit: Visit) -> Values:
 async def control(visit: Visit) -> Done:
     name, verb = visit.required("name"), visit.required("verb")
     if verb not in _OUTCOMES:
-        raise CommandError(f"the verb must be one of {', '.join(_OUTCOMES)}", ExitCode.USAGE)
+        raise CommandError(f"the form field 'verb' must be one of {', '.join(_OUTCOMES)}", ExitCode.USAGE)
     async with open_control(visit.cluster.client) as log:
         entry = find_connector(log, name)
         wanted: Wanted = "paused" if verb == "pause" else "running"

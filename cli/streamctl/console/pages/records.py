@@ -129,7 +129,7 @@ async def download(visit: Visit) -> Response:
 async def produce(visit: Visit) -> Done:
     key, value = visit.form.get("key", "").encode() or None, visit.form.get("value", "").encode()
     if visit.form.get("tombstone") and (value or key is None):
-        raise CommandError("a tombstone needs a key and has no value", ExitCode.USAGE)
+        raise CommandError("a tombstone needs a key, and its value must be left empty", ExitCode.USAGE)
     headers = [(name, text.encode()) for name, text in visit.pairs("headers")]
     sent = None if visit.form.get("tombstone") else value
     return await _send(visit, visit.topic, key, sent, headers, partition=visit.number("partition"))

@@ -48,7 +48,7 @@ class Definition:
     topic_pattern: Annotated[str, Meta(max_length=MAX_TOPIC_PATTERN)] = ""
     """A sink also reads the topics whose whole name matches this regular expression."""
     processes: Annotated[int, Meta(ge=1, le=256)] = 1
-    """The number of tasks among which the connector's input is divided. Each task is a process."""
+    """The number of tasks among which the connector's input is divided."""
     process: Literal["own", "shared"] = "own"
     """Whether each task runs in its own process or shares the worker's process."""
     dead_letters: str = ""

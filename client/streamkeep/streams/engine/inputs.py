@@ -273,7 +273,7 @@ class Receiver(Input):
         except msgspec.DecodeError as error:
             raise StateError(
                 f"{self.topic_partition} at offset {offset} cannot be read: {error}",
-                advice="Only the application may write this topic. Start over: streamctl streams reset",
+                advice="Another program may have written to this topic. Start over: streamctl streams reset",
             ) from error
 
 

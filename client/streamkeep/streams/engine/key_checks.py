@@ -48,7 +48,7 @@ def check_equal_keys_have_equal_bytes(step: Step, context: Context, keys: Iterab
         if variants.uncompared:
             raise StateError(
                 f"{problem}: {', '.join(variants.uncompared)} has compare=False",
-                advice="Leave the field out of the key's type, or let it be compared.",
+                advice="Remove the field from the key's type, or remove compare=False.",
             )
         raise StateError(problem, advice=_reset_advice(context.environment.options.name))
 
@@ -110,7 +110,9 @@ class Placement:
             raise TopologyError(f"{description}, so the join would miss rows", advice=advice)
         self._is_active = False
         _logger.warning(
-            "%s. Equal keys match only if all producers partition them the same way. %s", description, advice
+            "%s. Joins will miss matches unless all producers use the same partitioner. %s",
+            description,
+            advice,
         )
 
     def open_state(self, backend: Backend) -> Backend:

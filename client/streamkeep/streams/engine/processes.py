@@ -188,8 +188,10 @@ class ProcessOperator(StatefulOperator):
             self._handle(batch, keys, checked=True)
 
     def _catch_up(self, key: bytes, watermark: int, *, checked: bool) -> None:
-        """Bring a key up to the event time `watermark`: fire its timers that are due, and delete its state if
-        it has expired. Timers set for after the key's expiry do not fire.
+        """Fire a key's timers that are due at the event time `watermark`, and delete its state if it has
+        expired.
+
+        With `checked`, a timer callback that fails is undone.
         """
         deadline = self._expiry.deadline(key)
         while (due := self._instance(key).wake_ms) is not None and due <= min(watermark, deadline):

@@ -87,7 +87,7 @@ class RetentionWarnings:
             del self._limits_ms[write.topic]
             _logger.warning(
                 "results are older than the retention_ms of topic '%s', which may delete them within "
-                "minutes: set it to -1",
+                "minutes; to keep them, set the topic's 'retention_ms' to -1",
                 write.topic,
             )
 
@@ -115,7 +115,7 @@ class Deployment:
             if not incompatible:
                 return
         raise TopologyError(
-            f"the name '{self.layout.graph.app}' is in use by a program with other topics, stateful "
+            f"the name '{self.layout.graph.app}' is in use by a program with different topics, stateful "
             f"steps or `until` argument of run() (member {incompatible[0].member_id}, client "
             f"{incompatible[0].client_id})",
             advice="Choose another name, or stop all processes of the old version first.",

@@ -137,7 +137,7 @@ class Session:
             await restore(self.client, backends, ends, self.environment.metrics)
             if not offsets and any(backend.offset for backend in backends.values()):
                 raise StateError(
-                    f"{spec.changelogs[0]} has state, but its offsets or its input were deleted",
+                    f"{spec.changelogs[0]} has state, but the input topics or their offsets were deleted",
                     advice=f"Records would be counted twice. "
                     f"Start over: streamctl streams reset {self.environment.options.name}",
                 )

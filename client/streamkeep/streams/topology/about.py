@@ -133,7 +133,7 @@ def _check_new_joins(app: str, stored: About, current: About) -> None:
                 raise TopologyError(
                     f"the new join '{new.step}' would miss the rows that '{stored.internal[table].step}' "
                     "already has",
-                    advice=f"Join a table with everywhere=True, or start over: streamctl streams reset {app}",
+                    advice=f"Read the table with everywhere=True, or run: streamctl streams reset {app}",
                 )
 
 

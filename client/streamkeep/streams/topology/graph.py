@@ -48,7 +48,8 @@ class Graph:
         if step.role in STATEFUL:
             if any(each.role in STATEFUL and each.name == step.name for each in self.steps):
                 raise TopologyError(
-                    f"two steps are named '{step.name}'", advice="Give the newer one a name=."
+                    f"two steps are named '{step.name}'",
+                    advice="Pass name=... to rename the newer step.",
                 )
             step = replace(step, topic=internal_topic(self.app, step.name, "state"))
         if step.topic or step.role in (Role.SOURCE, Role.SINK):

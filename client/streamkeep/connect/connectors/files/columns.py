@@ -92,7 +92,7 @@ def _integer(value: Any) -> int:
 def _double(value: Any) -> float:
     number = _number(value)
     if math.isinf(double := float(number)) and number.is_finite():
-        raise ValueError("too large for a double")
+        raise ValueError("the number is too large for a double")
     return double
 
 

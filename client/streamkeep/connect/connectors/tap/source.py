@@ -58,7 +58,7 @@ class TapSource(Source[Offset]):
             raise ValueError("command: must not be empty")
         if self.streams and (self.catalog or not self.discover):
             raise ValueError(
-                "streams: needs discovery, so it cannot be combined with catalog or discover = false; "
+                "streams: cannot be combined with 'catalog' or 'discover = false', because "
                 "it selects from the streams that the program lists when run in discovery mode"
             )
         if self.protocol == "airbyte" and not (self.discover or self.catalog):

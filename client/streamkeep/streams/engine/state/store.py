@@ -140,7 +140,7 @@ class Store:
         except (ValueError, msgspec.DecodeError) as error:
             raise StateError(
                 f"the stored state of key {key!r} in step '{self._step}' cannot be read: {error}",
-                advice="Change the type back, or drop the state with `streamctl streams reset`.",
+                advice="Undo any change to its type, or drop the state with `streamctl streams reset`.",
             ) from error
 
 

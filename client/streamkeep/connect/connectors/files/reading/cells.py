@@ -104,7 +104,7 @@ def _time_of(found: re.Match[str]) -> datetime:
     hour, minute, second = (int(found[part] or 0) for part in ("hour", "minute", "second"))
     if found["half"]:
         if hour > 12 and found["half"].lower() == "a":
-            raise ValueError("the hour is not valid with AM")
+            raise ValueError("an hour above 12 is not valid with AM")
         hour = hour % 12 + (12 if found["half"].lower() == "p" else 0)
     return datetime(int(found["year"]), month, int(found["day"]), hour, minute, second)
 

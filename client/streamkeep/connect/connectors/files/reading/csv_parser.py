@@ -112,7 +112,7 @@ class CsvParser:
     def _check_declared(self, table: Table) -> None:
         if unknown := self._options.types.keys() - {"*", *table.names}:
             raise UnreadableError(
-                f"line {self._options.header_line or 1}: types lists the column {min(unknown)!r}, "
+                f"line {self._options.header_line or 1}: the 'types' setting lists {min(unknown)!r}, "
                 f"which is not among {excerpt(', '.join(table.names))}"
             )
 

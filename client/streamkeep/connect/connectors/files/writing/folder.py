@@ -18,7 +18,7 @@ class Folder:
     def __init__(self, path: str) -> None:
         if not path or re.match(r"\w+:/", path):
             raise ValueError(
-                "this is not a folder; a bucket is written as s3://bucket, with the objects sink"
+                "the path must be a local folder; for a bucket such as s3://bucket, use the 'objects' sink"
             )
         self.root = Path(path).expanduser().absolute()
 

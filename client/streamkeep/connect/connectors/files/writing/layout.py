@@ -128,7 +128,9 @@ def _metadata_of(record: Record) -> dict[str, Any]:
 
 def _add_kinds(kinds: defaultdict[str, set[str]], row: dict[str, Any]) -> None:
     if len(kinds) + len(row) > MAX_COLUMNS and len(kinds.keys() | row.keys()) > MAX_COLUMNS:
-        raise ValueError(f"the file would have more than {MAX_COLUMNS} columns; nest the fields or use jsonl")
+        raise ValueError(
+            f"the file would have more than {MAX_COLUMNS} columns; use the format 'jsonl' instead"
+        )
     for name, value in row.items():
         kinds[name].add(kind_of(value))
 

@@ -172,7 +172,7 @@ def _row(data: bytes, at: int) -> tuple[Row, int]:
         else:
             raise ValueError(f"unknown kind of value {kind}")
     if at > len(data):
-        raise ValueError("a value is longer than its message")
+        raise ValueError("PostgreSQL sent a malformed replication message: a column value is truncated")
     return row, at
 
 
