@@ -216,7 +216,8 @@ class ExactForm:
             raise UnstorableValueError(f"the stored value could not be restored: {error}") from error
         if not is_restored:
             raise StateError(
-                f"a value of type {type(value).__name__} would change when restored from the state store"
+                f"a value of type {type(value).__name__} would change when restored from the state store; "
+                "use a simpler type, such as a dataclass"
             )
         return data
 

@@ -78,7 +78,7 @@ class Bucket:
             # status.
             self._store = from_url(url, client_options=client, retry_config={"max_retries": 2}, **options)
         except BaseError as error:
-            raise ValueError(f"options: {_cause(error)}") from None
+            raise ValueError(f"options: {_cause(error)}; check the object store's settings") from None
 
     async def check(self) -> None:
         """Verify that the bucket exists and the credentials are valid, by listing the prefix."""

@@ -70,7 +70,7 @@ class CatalogState:
             return captured if captured.copied_to is None else Captured(captured.table, (), new)
         if captured.table.is_partitioned:
             _logger.warning(
-                "a partition of %s was removed or rewritten; rows that it no longer has stay in the topic "
+                "a partition of %s was removed or rewritten in PostgreSQL; its old rows stay in the topic "
                 "(see on_removed_partition)",
                 captured.table.name,
             )
