@@ -25,11 +25,10 @@ LOCAL_SETTINGS: Final = frozenset(
 """The topic settings that are not copied to a mirror, as they depend on a cluster's own brokers and disks."""
 
 OWN_PRODUCER_IDS: Final = range(1 << 38, 1 << 39)
-"""The range to which a cluster's next producer id jumps once the cluster has a mirror topic.
+"""The range in which a cluster that supports mirroring picks the first of its producer ids.
 
-Without the jump, the cluster would issue the same ids as the source cluster. A Kafka producer that fails over
-from the source keeps its id, so two producers could share one, and their batches would be dropped as
-duplicates.
+If all clusters counted from 1, a Kafka producer that fails over to another cluster could share its id with a
+producer there, and their batches would be dropped as each other's duplicates.
 """
 
 

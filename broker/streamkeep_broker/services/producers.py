@@ -56,10 +56,9 @@ class ProducersService:
             _logger.info("could not prefetch producer ids: %s", error)
 
     def image_changed(self, image: ClusterImage) -> None:
-        """Discard this broker's unused producer ids when the cluster gets its first mirror topic.
+        """Discard this broker's unused producer ids if the cluster has moved on to a range of its own.
 
-        The source cluster may have issued the same ids, so new ones come from another range,
-        OWN_PRODUCER_IDS.
+        Another cluster may have issued the same ids as the earlier range.
         """
         if self._block.start < OWN_PRODUCER_IDS.start <= image.next_producer_id:
             self._block = range(0)

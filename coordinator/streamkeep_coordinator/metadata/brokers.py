@@ -14,6 +14,7 @@ from streamkeep_coordinator.metadata.elections import NO_BROKERS
 from streamkeep_coordinator.metadata.find import current_broker
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_partitions_of
 from streamkeep_coordinator.metadata.limits import PRODUCER_ID_BLOCK
+from streamkeep_coordinator.metadata.mirrors import separate_producer_ids
 from streamkeep_proto.v1.coordinator_pb2 import AllocateProducerIdsResponse
 from streamkeep_proto.v1.metadata_pb2 import (
     BrokerFencedRecord,
@@ -119,8 +120,9 @@ def allocate_producer_ids(
 ) -> Decision[AllocateProducerIdsResponse]:
     """Allocate a block of unique producer ids to a broker."""
     current_broker(image, broker_id, broker_epoch)
-    first = image.next_producer_id
     draft = Draft(image)
+    draft.write(*separate_producer_ids(image))
+    first = draft.image.next_producer_id
     draft.write(MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=first + PRODUCER_ID_BLOCK)))
     return draft.decide(AllocateProducerIdsResponse(first_producer_id=first, count=PRODUCER_ID_BLOCK))
 

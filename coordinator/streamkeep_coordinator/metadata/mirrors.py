@@ -113,11 +113,11 @@ def new_mirror(
 
 
 def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
-    """Return the metadata records that keep this cluster's producer ids apart from those of mirrored data.
+    """Return the metadata records that keep this cluster's producer ids apart from other clusters' ids.
 
-    The list is empty if that has already been done.
+    The list is empty if that has already been done, or if the feature level is too low for mirroring.
     """
-    if image.next_producer_id >= OWN_PRODUCER_IDS.start:
+    if image.feature_level < MIRROR_FEATURE_LEVEL or image.next_producer_id >= OWN_PRODUCER_IDS.start:
         return []
     # Hash the cluster id, so that each cluster continues from a different point in the range.
     position = int.from_bytes(sha256(image.cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)

@@ -331,7 +331,7 @@ async def check_cut_was_saved(world, snapshot):
 @contextmanager
 def shortened():
     with few_offsets_partitions(), ExitStack() as stack:
-        # Producer ids collide, as those that were issued before a cluster's first mirror can.
+        # Producer ids collide, as those that were issued below feature level 10 can.
         stack.enter_context(patch.object(mirrors, "OWN_PRODUCER_IDS", range(1, 2)))
         for module in (topics, internal_topics):
             stack.enter_context(patch.object(module, "TRANSACTIONS_PARTITIONS", 2))

@@ -250,11 +250,11 @@ async def test_who_is_elected_while_its_log_is_about_to_be_cut_leads_when_that_i
     truncate = logs.truncate
     led: list[bool] = []
 
-    async def elect_and_truncate(log: PartitionLog, offset: int) -> None:
+    async def elect_and_truncate(log: PartitionLog, offset: int, **options: bool) -> None:
         cluster.coordinator.stand(cluster.image, leader=node.id)
         await cluster.until(lambda: node.partition.leader == node.id)
         led.append(node.partition.leads)
-        await truncate(log, offset)
+        await truncate(log, offset, **options)
 
     logs.truncate = elect_and_truncate  # type: ignore[method-assign]
     fabric.heal()

@@ -9,6 +9,7 @@ import pytest
 
 from streamkeep_common.errors import UnavailableError
 from streamkeep_common.methods import ALLOCATE_PRODUCER_IDS, SESSION
+from streamkeep_common.mirroring import OWN_PRODUCER_IDS
 from streamkeep_common.seams import RpcError, Status
 from streamkeep_coordinator.quorum.driver import Driver
 from streamkeep_proto.v1 import errors_pb2
@@ -217,10 +218,11 @@ def test_blocks_of_producer_ids_never_overlap_and_old_epochs_get_none() -> None:
         request = AllocateProducerIdsRequest(broker_id=1, broker_epoch=1)
         calls = [world.client.call(ALLOCATE_PRODUCER_IDS, request, timeout_s=5) for _ in range(5)]
         blocks = sorted(each.first_producer_id for each in await asyncio.gather(*calls))
-        assert blocks == [1, 1001, 2001, 3001, 4001]
+        assert blocks[0] in OWN_PRODUCER_IDS, "no other cluster issues these ids"
+        assert [each - blocks[0] for each in blocks] == [0, 1000, 2000, 3000, 4000]
         await world.restart()
         again = await world.client.call(ALLOCATE_PRODUCER_IDS, request, timeout_s=5)
-        assert again.first_producer_id == 5001
+        assert again.first_producer_id == blocks[0] + 5000
         stale = AllocateProducerIdsRequest(broker_id=1, broker_epoch=7)
         answer = await world.client.call(ALLOCATE_PRODUCER_IDS, stale, timeout_s=5)
         assert answer.error.code == errors_pb2.STALE_BROKER_EPOCH
