@@ -126,9 +126,9 @@ class SessionManager:
             stream.end(TimedOutError(f"the session of broker {broker_id} timed out: no heartbeat arrived"))
 
     def topics_in_pieces(self, broker_id: int) -> list[list[bytes]]:
-        """Split the ids of a broker's topics into batches, returning at least one.
+        """Split the ids of a broker's topics into batches. Without topics, there is one empty batch.
 
-        Each batch is small enough for one command; a larger command would block every coordinator.
+        Leaders are re-elected one batch at a time, because one huge metadata change would stall the quorum.
         """
         topic_ids = list(self._controller.image.hosted.get(broker_id, ()))
         return [

@@ -47,7 +47,7 @@ def member_change(group: str, member_id: str, about: ConsumerMemberRecord | None
 
 
 def classic_member_change(group: str, member_id: str, record: ClassicMemberRecord | None) -> Change:
-    """Return a change to a member of a classic group."""
+    """Return the record that stores a classic group's member, or deletes it if `record` is None."""
     value = None if record is None else GroupRecordValue(classic_member=record)
     return GroupRecordKey(member=MemberKey(group=group, member_id=member_id)), value
 

@@ -51,7 +51,7 @@ class RetentionClock:
         return self.now_ms() if uptime_s >= min(TRUSTED_AFTER_S, retention_ms / 1000) else 0
 
     def stamp_ms(self) -> int:
-        """Return the timestamp to store with new state, for measuring that state's age later."""
+        """Return the time to store with something that expires, from which its age is measured later."""
         # Unlike retention, this follows a forward jump of the wall clock at once. A timestamp from before the
         # jump would later make the state look too old.
         self._observe()

@@ -1,4 +1,4 @@
-"""The options of a console, and the combinations of them that are safe. Pure."""
+"""The web console's options, and the checks that refuse insecure combinations of them. Pure."""
 
 from __future__ import annotations
 

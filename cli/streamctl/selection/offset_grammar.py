@@ -44,7 +44,7 @@ class OffsetSyntaxError(ValueError):
 
 
 class Kind(Enum):
-    """The kinds of position."""
+    """The ways in which a user can specify a position in a partition."""
 
     START = "start"
     END = "end"

@@ -86,7 +86,12 @@ class LinkState:
             try:
                 self._apply((record.key or b"").decode(errors="replace"), record.value or b"")
             except DecodeError as error:
-                _logger.warning("ignoring offset %d of %s: %s", record.offset, record.topic, error)
+                _logger.warning(
+                    "skipping unreadable link state at offset %d of %s: %s",
+                    record.offset,
+                    record.topic,
+                    error,
+                )
 
     def _apply(self, key: str, value: bytes) -> None:
         if key.startswith(POINT):

@@ -37,5 +37,5 @@ LOG_FORMAT: Entry = (
 
 
 def process_id(doc: str) -> Entry:
-    """Return the entry for the `id` setting of a broker or coordinator."""
+    """Return the definition of a broker's or coordinator's `id` setting, with `doc` as its description."""
     return ("id", Integer(1, MAX_PROCESS_ID), None, doc)

@@ -1,6 +1,7 @@
 """The leader's view of one partition's followers within one leader epoch. Pure.
 
-It tracks each follower's acknowledged offsets and its newest subscription. Older subscriptions are ignored.
+It tracks each follower's acknowledged offsets. A follower subscribes to a partition to have its batches
+pushed to it, and only acknowledgements for its newest subscription count.
 """
 
 from __future__ import annotations
