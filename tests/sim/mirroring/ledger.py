@@ -47,6 +47,8 @@ class Write:
     """The source has lost records of the topic on purpose, in an unclean election or by deleting it."""
     is_uncovered: bool = False
     """A failover has warned that its restore point does not cover the partition."""
+    is_deleted: bool = False
+    """A check has found the record below its partition's log start."""
 
     def __repr__(self):
         return f"{self.value} (key {self.key}, {self.partition}@{self.offset}, acked {self.acked_s:.3f})"
@@ -152,10 +154,14 @@ class Ledger:
                 seen.add(record.value)
 
     def _is_removed(self, write, snapshot):
-        """Return whether compaction or deletion explains that a record is missing."""
+        """Return whether compaction or deletion explains that a record is missing.
+
+        A deletion is remembered, because a crash can move a mirror's log start back over a hole.
+        """
         topic = write.partition[0]
         may_be_deleted = topic == INPUT or (topic == SIDE and self._has_retention)
-        return topic == TABLE or (may_be_deleted and write.offset < snapshot.starts[write.partition])
+        write.is_deleted |= may_be_deleted and write.offset < snapshot.starts[write.partition]
+        return topic == TABLE or write.is_deleted
 
     def end_term_by_failover(self, term, snapshot, horizon_s):
         """Keep only those of the term's writes that are in the promoted cluster, or may have left a trace."""
