@@ -76,6 +76,7 @@ class Leader:
         self._writing = asyncio.Lock()
         self._plans: dict[str, TopicPlan] | None = None
         self._pending = PendingPoints()
+        self._deleted_below: dict[TopicPartition, int] = {}
         self._source_points: dict[str, TopicPoint] = {}
         self._ends_when_promoted: dict[bytes, int] = {}
         self._growing: set[bytes] = set()
@@ -127,7 +128,7 @@ class Leader:
     async def _follow_source(self) -> None:
         while True:
             began_s, asked_ms, point = self._clock.monotonic(), self._clock.now_ms(), None
-            topics = [source for source, _ in self._copying()]
+            topics, deleted_below = [source for source, _ in self._copying()], self._deleted_below
             async with self._job("take a restore point"):
                 point = await self._source.take_point(topics) if topics else None
             async with self._job("describe the source"):
@@ -135,7 +136,7 @@ class Leader:
                 # A transaction may have written to a topic that was created just before the point.
                 if point is not None and covers(point, [source for source, _ in self._copying()]):
                     self._source_points = {each.topic: each for each in point.topics}
-                    self._pending.add(PendingPoint(point, asked_ms))
+                    self._pending.add(PendingPoint(point, asked_ms, deleted_below))
                     self._has_point.set()
             has_grown = len(self._copying()) > len(topics)
             await self._clock.sleep(0 if has_grown else max(0, began_s + ROUND_S - self._clock.monotonic()))
@@ -199,6 +200,7 @@ class Leader:
                 progress = await self._read_progress(mirrors)
             # The status keeps a partition's counts while its progress cannot be read.
             known = {each: found for each, found in (known | progress).items() if each.topic in mirrors}
+            self._deleted_below = {each: found.checkpoint.intact_from for each, found in known.items()}
             records: dict[str, Message] = {}
             if (complete := self._pending.pop_complete(progress)) is not None:
                 parts = stored_points(complete, mirrors, self._config.selects_group)

@@ -8,6 +8,7 @@ wholly or not at all.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, epoch_at
@@ -28,6 +29,10 @@ class PendingPoint(NamedTuple):
 
     point: RestorePoint
     asked_ms: int
+    deleted_below: Mapping[TopicPartition, int] = MappingProxyType({})
+    """For each partition, the offset below which the source was already known to have deleted records when
+    the snapshot was requested.
+    """
 
 
 class Progress(NamedTuple):
@@ -68,7 +73,10 @@ class PendingPoints:
         """
         for index in reversed(range(len(self._points))):
             pending = self._points[index]
-            if all(is_complete(point, progress.get(each)) for each, point in partitions_of(pending.point)):
+            if all(
+                is_complete(point, progress.get(each), deleted_below=pending.deleted_below.get(each, 0))
+                for each, point in partitions_of(pending.point)
+            ):
                 del self._points[: index + 1]
                 return pending
         return None
@@ -87,9 +95,12 @@ def covers(point: RestorePoint, topics: Iterable[SourceTopic]) -> bool:
     return all(partitions.get((each.name, each.topic_id), 0) >= each.partitions for each in topics)
 
 
-def is_complete(point: PartitionPoint, progress: Progress | None) -> bool:
+def is_complete(point: PartitionPoint, progress: Progress | None, *, deleted_below: int = 0) -> bool:
     """Return whether a mirror partition has every record that its source had at `point`, a snapshot of the
     source partition's offsets.
+
+    `deleted_below` is where the mirror's last hole ended before the snapshot was requested. The records
+    in that hole are not required, even if a crash of the source has since moved its log start offset back.
     """
     if progress is None or progress.end_offset < point.end_offset:
         return False
@@ -100,7 +111,7 @@ def is_complete(point: PartitionPoint, progress: Progress | None) -> bool:
         return False
     epoch = epoch_at(checkpoint, point.end_offset - 1)
     has_diverged = UNKNOWN_EPOCH not in (epoch, point.last_epoch) and epoch != point.last_epoch
-    was_deleted = checkpoint.intact_from > point.log_start_offset
+    was_deleted = checkpoint.intact_from > point.log_start_offset and checkpoint.intact_from != deleted_below
     was_compacted = checkpoint.compacted_end > point.stable_offset
     return not (has_diverged or was_deleted or was_compacted)
 

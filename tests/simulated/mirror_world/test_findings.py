@@ -6,6 +6,7 @@ import pytest
 
 from streamkeep import TopicPartition, errors
 from streamkeep.mirror.diverged import LogReader
+from tests.sim.mirroring.story import run_seed
 from tests.sim.regions import in_two_regions
 
 
@@ -20,3 +21,7 @@ def test_reading_a_tail_that_another_command_has_cut_fails_instead_of_waiting_fo
                 _ = [each async for each in logs.frames(TopicPartition("t", 0), start, 5)]
 
     story()
+
+
+def test_a_switchover_succeeds_after_a_power_cut_moves_the_log_start_back_below_a_hole():
+    run_seed(135)

@@ -108,6 +108,13 @@ def test_a_point_is_complete_only_if_the_mirror_has_all_of_its_records(end_offse
     assert is_complete(point, Progress(end_offset, checkpoint)) == expected
 
 
+@pytest.mark.parametrize(("deleted_below", "expected"), [(10, True), (0, False), (8, False), (12, False)])
+def test_a_log_start_that_moved_back_delays_only_points_requested_before_the_hole(deleted_below, expected):
+    point = PartitionPoint(log_start_offset=5, stable_offset=20, end_offset=20, last_epoch=2)
+    checkpoint = MirrorCheckpoint(epochs=[SourceEpoch(epoch=2)], intact_from=10)
+    assert is_complete(point, Progress(20, checkpoint), deleted_below=deleted_below) == expected
+
+
 def test_a_link_that_is_far_behind_keeps_few_points_spread_over_the_backlog():
     pending = PendingPoints()
     for number in range(1_000):
