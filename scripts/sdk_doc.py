@@ -190,6 +190,8 @@ def _call(name: str, function: Callable[..., Any]) -> str:
 
 
 def _parameter(parameter: inspect.Parameter) -> str:
+    if inspect.ismethod(parameter.default):  # Its repr is not Python.
+        return f"{parameter.name}: {_type(parameter.annotation)} = ..."
     star = "*" if parameter.kind is parameter.VAR_POSITIONAL else ""
     text = f"{star}{parameter.name}"
     if parameter.annotation is not parameter.empty:

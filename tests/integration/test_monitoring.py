@@ -33,6 +33,13 @@ def dashboard_queries() -> Iterator[str]:
         yield query
 
 
+def mirror_metrics() -> set[str]:
+    """The metrics that have no series without a mirror link, as the broker and the link declare them."""
+    sources = ("broker/streamkeep_broker/metrics.py", "cli/streamctl/commands/mirror/running.py")
+    text = "".join((MONITORING.parents[1] / each).read_text() for each in sources)
+    return {f"streamkeep_{name}" for name in re.findall(r'"(mirror_[a-z_]+)"', text)}
+
+
 def serve_metrics(cluster: Cluster) -> dict[str, str]:
     """Returns the scrape targets."""
     for server in cluster.servers:
@@ -70,7 +77,7 @@ async def test_every_metric_that_is_named_is_exported_by_a_secured_cluster_and_a
             async with Prometheus(tmp_path, targets) as prometheus:
                 for query in dashboard_queries():
                     await prometheus.until_data(query)
-                names = await prometheus.metric_names()
+                names = await prometheus.metric_names() | mirror_metrics()
                 for path in TEXTS:
                     missing = set(SERIES.findall(path.read_text())) - NOT_METRICS - names
                     assert not missing, f"{path.name} names metrics that nothing exports"

@@ -229,7 +229,7 @@ def test_a_producer_gets_a_new_id_when_its_epochs_are_used_up(monkeypatch):
         assert await stage.read() == [b"a"] * 7
         assert (await stage.admin.describe_producers("out", 0)).total == 3
 
-    monkeypatch.setattr(machine, "MAX_PRODUCER_EPOCH", 3)
+    monkeypatch.setattr(machine, "STORED_EPOCH_LIMIT", 3)
     play(story)
 
 
