@@ -281,7 +281,7 @@ def _rename(disk: Disk, file: CachedFile, _source: Path, target: Path) -> None:
 
 def _warn_of_loss(log: PartitionLog, end_offset: int) -> None:
     lost = log.high_watermark - end_offset
-    if lost > 0 and not log.is_mirror:  # Whoever cuts a mirror saves its records first.
+    if lost > 0 and not log.is_mirror:  # Mirror operations save the records before they cut them.
         _logger.warning(
             "truncating %s to offset %d, below its high watermark: up to %d acknowledged records are lost",
             log.name,

@@ -34,7 +34,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 RECONNECT = RetryPolicy(first_wait_ms=50, max_wait_ms=500)
-"""The backoff between attempts to connect to one coordinator. The attempts go on without a time limit."""
+"""The backoff between attempts to connect to one coordinator. The attempts continue without a time limit."""
 
 SEARCH = RetryPolicy(first_wait_ms=50, max_wait_ms=150)
 """The backoff after all coordinators have been tried without success.

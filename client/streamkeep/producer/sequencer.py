@@ -62,7 +62,7 @@ class Sequencer:
         self.in_flight = 0
         """How many batches at the front of `pending` are in flight."""
         self.attempt = 0
-        """Rises whenever the batches in flight are to be resent. A response that carries an earlier number is
+        """Rises whenever the batches in flight must be resent. A response that carries an earlier number is
         ignored.
         """
         self._max_in_flight = max_in_flight

@@ -72,7 +72,7 @@ class FollowerProgress:
         self.lacks_tombstones = False
         """Whether compaction has dropped tombstones before this follower copied them.
 
-        It is reset each time the follower starts replicating the partition anew.
+        It is reset each time the follower starts replicating the partition again.
         """
         self.log_start_offset = log_start_offset
         self.log_end_offset = log_end_offset
