@@ -1,8 +1,8 @@
-"""The SDK's loggers. Messages from the thread of `streamkeep.blocking` are handled on another thread.
+"""The SDK's loggers, which keep the event loop thread of `streamkeep.blocking` from running log handlers.
 
-This prevents a deadlock. An application's log handler may produce its messages to a topic, and hold its lock
-while it waits for space in the producer's buffer. Only the SDK's thread can free that space, so that thread
-must never wait for the handler's lock.
+That thread's log messages are handled on a background thread instead, to prevent a deadlock. An application's
+log handler may produce its messages to a topic, and hold its lock while it waits for space in the producer's
+buffer. Only the SDK's thread can free that space, so that thread must never wait for the handler's lock.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _relay: _Relay | None = None
 
 
 class ClientLogger(logging.Logger):
-    """A logger that hands messages from the threads registered with `relay_from` to a background thread."""
+    """A logger that hands messages from the thread registered with `relay_from` to a background thread."""
 
     __slots__ = ()
 
@@ -66,7 +66,7 @@ class ClientLogger(logging.Logger):
 
 
 def get_logger(name: str) -> logging.Logger:
-    """Like `logging.getLogger`, for an SDK module."""
+    """Return the logger for an SDK module: the result of `logging.getLogger`, made into a `ClientLogger`."""
     logger = logging.getLogger(name)
     made_as = type(logger)  # the application may have called `setLoggerClass`
     if not issubclass(made_as, ClientLogger):
@@ -76,7 +76,7 @@ def get_logger(name: str) -> logging.Logger:
 
 def relay_from(thread: threading.Thread) -> None:
     """From now on, run the log handlers for this thread's messages on a background thread."""
-    global _relay  # noqa: PLW0603 (as logging itself, it is the process's)
+    global _relay  # noqa: PLW0603 (process-wide state, like logging's own)
     _relay = _Relay(thread)
     get_logger("asyncio")  # asyncio logs on that thread too, such as lost connections
 

@@ -1,6 +1,7 @@
-"""Hard limits. Input from disk or the network is checked against them before use. Each name ends in its unit.
+"""Hard limits, against which input from disk or the network is checked before use.
 
-The limits are part of the contract: lowering one may reject data that an older version accepted.
+The limits are part of the compatibility guarantee: lowering one may reject data that an older version
+accepted.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ MAX_TIMESTAMP_MS = 2**53
 """The largest record timestamp, 285,000 years after 1970. Every language can represent it exactly."""
 
 MAX_SEQUENCE = 2**31 - 1
-"""Sequence numbers wrap to 0 after this value."""
+"""The largest producer sequence number. The next one after it is 0."""
 
 # --- messages on the wire ---
 
@@ -50,7 +51,10 @@ MAX_PARTITIONS_PER_TOPIC = 10_000
 MAX_REPLICATION_FACTOR = 15
 
 MAX_MOVES_PER_REQUEST = 1_000
-"""The most partitions in one reassignment request. Each takes time to plan, and all share one log entry."""
+"""The most partitions in one reassignment request.
+
+Each takes time to plan, and all of them must fit into one metadata log entry.
+"""
 
 MAX_SETTING_TEXT = 4_096
 """The maximum length of a setting's value, in characters."""

@@ -1,5 +1,8 @@
-"""Formats log text for terminals. Messages quote clients and records, which must not be able to forge a line
-or send a control sequence."""
+"""Escapes log text before it is written to a terminal.
+
+Log messages quote text from clients and records, which must not be able to forge a log line or send a control
+sequence.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,10 @@ import traceback
 
 
 class EscapingFormatter(logging.Formatter):
-    """Indents a message's continuation lines, so that they cannot be mistaken for another event."""
+    """A log formatter that escapes unprintable characters and indents a message's continuation lines.
+
+    The indentation keeps those lines from being mistaken for another event.
+    """
 
     def format(self, record: logging.LogRecord) -> str:
         return "\n  ".join(map(escaped, super().format(record).split("\n")))

@@ -1,4 +1,4 @@
-"""Every RPC by name and type. A test compares this list with the service descriptors."""
+"""Declares every RPC with its path and message types. A test compares them with the .proto services."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ MAX_CACHED_KEY_BYTES = 64
 
 
 def murmur2_fallback(data: bytes) -> int:
-    """Compute the hash as an unsigned integer, in pure Python."""
+    """Compute Kafka's MurmurHash2 as an unsigned integer in Python, for when the native one is missing."""
     whole = len(data) & ~3
     digest = _SEED ^ len(data)
     for (word,) in struct.iter_unpack("<I", data[:whole]):
@@ -57,7 +57,7 @@ and kcat.
 
 
 def positive_murmur2(key: bytes) -> int:
-    """Return the hash without its sign bit, which Kafka takes modulo the partition count."""
+    """Return a key's MurmurHash2 without the sign bit. Kafka takes this value modulo the partition count."""
     return murmur2(key) & _POSITIVE
 
 

@@ -9,7 +9,7 @@ from streamkeep_common.topics import check_topic_name, is_internal
 from streamkeep_proto.v1.queues_pb2 import OffsetRanges, QueueDefinition
 
 PROTOCOL_TYPE = "queue"
-"""The protocol type under which a queue is listed among the groups."""
+"""The protocol type that identifies a work queue in listings of consumer groups."""
 
 DEAD_LETTERS = -1
 """The partition number that stands for a work queue's dead-letter topic.
@@ -74,8 +74,9 @@ def offsets_in(ranges: Iterable[OffsetRange]) -> set[tuple[int, int]]:
 
 
 def consecutive(offsets: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """Group strictly ascending offsets into runs of consecutive offsets, and yield each run's start and
-    end.
+    """Yield the ranges of consecutive offsets in a strictly ascending list, each with an exclusive end.
+
+    For example, [3, 4, 7] yields (3, 5) and (7, 8).
     """
     if not offsets:
         return

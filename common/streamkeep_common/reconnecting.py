@@ -15,12 +15,14 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Reconnecting:
-    """Paces the reconnection of one stream. `name` identifies the stream in the log.
+    """Backs off between attempts to reconnect one stream, and logs why it ended, without repetition.
 
-    while True:
-        why = ...  # open and use the stream; call `proven` once it works
-        reconnecting.ended(why)
-        await reconnecting.wait()
+    `name` identifies the stream in the log. Use it like this:
+
+        while True:
+            why = ...  # open and use the stream; call `proven` once it works
+            reconnecting.ended(why)
+            await reconnecting.wait()
     """
 
     def __init__(
@@ -33,9 +35,7 @@ class Reconnecting:
         self._logged_reason: str | Status = ""
 
     def proven(self) -> None:
-        """Record that the stream works. This resets the backoff, and the next failure will be logged
-        again.
-        """
+        """Record that the stream works, so that the backoff starts over and the next failure is logged."""
         self._backoff.reset()
         self._logged_reason = ""
 

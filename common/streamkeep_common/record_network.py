@@ -122,8 +122,9 @@ class RecordNetwork:
         return await self._grpc.serve_bytes(address, handler, tls)
 
     def advertised_port(self, address: str) -> int:
-        """Return the port for direct TCP record streams, as advertised to clients of the listener at
-        `address`.
+        """Return the record port to tell clients, given the address on which direct connections are accepted.
+
+        This is used only if no advertised record port is configured.
         """
         return int(address.rpartition(":")[2])
 
@@ -146,9 +147,7 @@ class RecordNetwork:
         self._avoided_until_s[address] = asyncio.get_running_loop().time() + AVOIDED_S
 
     async def find(self, address: str) -> Endpoint:
-        """Ask the broker at `address` where it accepts direct TCP connections for records. Raises
-        RpcError.
-        """
+        """Ask the broker at `address` where it accepts direct TCP connections. Raises RpcError."""
         channel = self._grpc.dial(address)
         try:
             answer = await channel.call(FIND_RECORD_PORT, FindRecordPortRequest(), timeout_s=FIND_TIMEOUT_S)

@@ -24,12 +24,10 @@ class RetryPolicy:
     first_wait_ms: int = 50
     max_wait_ms: int = 1_000
     budget_ms: int = 30_000
-    """The total time for retries. No attempt begins later than this after the first; the last error is
-    raised.
-    """
+    """How long after the first attempt a retry may still begin. After that, the last error is raised."""
 
     def __post_init__(self) -> None:
-        assert 0 < self.first_wait_ms <= self.max_wait_ms, "waits grow"
+        assert 0 < self.first_wait_ms <= self.max_wait_ms, "first_wait_ms must be from 1 to max_wait_ms"
         assert self.budget_ms >= 0, "budget_ms must not be negative"
 
 
@@ -74,7 +72,7 @@ async def call_with_retries(
 
     Errors that are not `retriable` are raised immediately. `call` must enforce its own timeout.
     """
-    from tenacity import AsyncRetrying, RetryCallState, retry_if_exception  # Coordinators save 0.5 MiB.
+    from tenacity import AsyncRetrying, RetryCallState, retry_if_exception  # lazy, to save 0.5 MiB
 
     backoff = Backoff(policy, rng)
     deadline = clock.monotonic() + policy.budget_ms / 1_000

@@ -1,6 +1,6 @@
-"""Decodes text files, whichever editor saved them. Pure.
+"""Decodes text files, whichever editor saved them. This module performs no I/O.
 
-A file is UTF-8, with or without a byte order mark, or UTF-16 as Windows programs write it.
+A file may be UTF-8, with or without a byte order mark, or UTF-16 as Windows programs write it.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ _MARKS = ((codecs.BOM_UTF8, UTF8), (codecs.BOM_UTF16_LE, "UTF-16-LE"), (codecs.B
 
 
 def mark_of(data: bytes) -> tuple[bytes, str]:
-    """Return the leading byte order mark and its encoding, or b"" and UTF-8 if there is none."""
+    """Return the leading byte order mark and the encoding that it indicates, or b"" and UTF-8 without one."""
     return next(((mark, name) for mark, name in _MARKS if data.startswith(mark)), (b"", UTF8))
 
 

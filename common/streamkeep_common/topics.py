@@ -1,4 +1,7 @@
-"""Rules for topic names. They are Kafka's, so that topics can move between the two systems."""
+"""The rules for topic names, and the names and partitioning of the internal topics.
+
+The naming rules are Kafka's, so that topics can move between the two systems.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ def check_topic_name(name: str) -> None:
         raise InvalidTopicNameError("a topic name cannot be empty")
     if len(name) > MAX_TOPIC_NAME:
         raise InvalidTopicNameError(
-            f"the topic name '{name[:40]}...' has {len(name)} characters, which is too many"
+            f"the topic name '{name[:40]}...' has {len(name)} characters; the limit is {MAX_TOPIC_NAME}"
         )
     if name in (".", ".."):
         raise InvalidTopicNameError(f"a topic cannot be called '{name}'")

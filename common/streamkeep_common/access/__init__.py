@@ -1,1 +1,1 @@
-"""Applies ACLs and quotas to a server's incoming calls on both transports, and writes the audit log."""
+"""Applies ACLs and quotas to a server's incoming gRPC and direct TCP calls, and writes the audit log."""

@@ -1,4 +1,7 @@
-"""The audit log's events. docs/operations/authorization.md describes their fields."""
+"""Builds the audit log's events, which record denied requests and administrative calls.
+
+docs/operations/authorization.md describes their fields.
+"""
 
 from __future__ import annotations
 
@@ -26,10 +29,9 @@ REFUSALS_PER_S = 20
 Further denials are only counted, so that a client cannot flood the audit log.
 """
 MAX_ANONYMOUS_HOSTS = 20
-"""Limits audit logging during a flood of denied requests.
+"""The number of callers denied in one second after which anonymous callers share one logging limit.
 
-Once this many callers have been denied in one second, any further anonymous callers are rate-limited
-together, as if they were one caller.
+Otherwise a flood of anonymous requests from many hosts could log REFUSALS_PER_S denials for each host.
 """
 
 MAX_TEXT = 1_000
@@ -50,7 +52,10 @@ class AuditLog:
         self._refusals: Counter[tuple[str, str]] = Counter()
 
     def refusal(self, kind: str, info: CallInfo, path: str, details: Mapping[str, str]) -> None:
-        """Record a denied request. `kind` is authentication or authorization."""
+        """Write an audit event for a denied request, unless the caller has exceeded REFUSALS_PER_S.
+
+        `kind` is "authentication" or "authorization", and `path` names the RPC.
+        """
         self._on_refusal(kind)
         if not self._refusals:
             asyncio.get_running_loop().call_later(1, self._report_suppressed)
@@ -75,7 +80,8 @@ class AuditLog:
     ) -> None:
         """Write an audit event for an administrative call and its outcome.
 
-        `response` is None if the outcome is unknown. `image` is the cluster metadata from before the call.
+        `response` is None if the outcome is unknown. `rules` lists the reasons why the call was allowed, such
+        as the matching ACLs. `image` is the cluster metadata from before the call.
         """
         outcome = "unknown" if response is None else ",".join(sorted(set(_error_codes(response)))) or "ok"
         fields = {

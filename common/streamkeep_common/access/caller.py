@@ -18,8 +18,8 @@ Refusal = StreamkeepError | None
 class Policy:
     """Provides the authorizer for a server's current ACLs.
 
-    `image` returns the cluster metadata, which may hold outdated ACLs until `is_loaded` returns true. Until
-    then, only `super_users` are allowed.
+    `image` returns the cluster metadata. Its ACLs may be outdated while the server is starting, so only
+    `super_users` are allowed until `is_loaded` returns true.
     """
 
     def __init__(
@@ -40,10 +40,10 @@ class Policy:
 
 
 class Caller:
-    """The permissions of one caller.
+    """Checks the permissions of the client that made one call or opened one stream.
 
-    `may` is a query without side effects, used to filter listings. `check` is for attempted operations: it
-    audits a denial and returns it.
+    `may` has no side effects, and is used to filter listings. `check` is for attempted operations: if one is
+    denied, it writes an audit event and returns the error without raising it.
     """
 
     def __init__(self, policy: Policy, audit: AuditLog, info: CallInfo, path: str) -> None:
@@ -100,7 +100,8 @@ class Caller:
     def check_topic_id(self, operation: str, topic_id: bytes) -> Refusal:
         """Return the error for a denied operation on the topic with this id, or None if it is allowed.
 
-        An unknown id gives UnknownTopicError. So does a topic whose existence is hidden from the caller.
+        An unknown id gives UnknownTopicError. So does a topic that the caller may not describe, unless this
+        call or stream was allowed to use it earlier.
         """
         topic = self.policy.image().topics.get(topic_id)
         if topic is not None:

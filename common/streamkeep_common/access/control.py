@@ -1,4 +1,4 @@
-"""One server's access control. It wraps the services, so gRPC and direct TCP calls get the same checks."""
+"""Enforces a server's ACLs and quotas by wrapping its RPC handlers, for both gRPC and direct TCP calls."""
 
 from __future__ import annotations
 
@@ -83,7 +83,10 @@ class AccessControl:
         return Caller(self.policy, self._audit, info, path)
 
     def guard(self, services: Sequence[Service], rules: Rules) -> list[Service]:
-        """Wrap the services in their access rules. An RPC without a rule is denied."""
+        """Return the services with each RPC's handler wrapped in its access check from `rules`.
+
+        If ACLs are enforced, an RPC without a rule is denied.
+        """
 
         def wrap(wrapper: Callable[..., Any], handlers: Any) -> dict[Any, Any]:
             return {

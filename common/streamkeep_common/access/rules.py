@@ -14,7 +14,10 @@ from streamkeep_common.errors import to_proto
 from streamkeep_common.seams import RpcError, Status, StreamMethod, UnaryMethod
 
 MAX_ITEMS = 10_000
-"""The most items that one request may contain. A larger request is rejected before they are authorized."""
+"""The most items, such as topics or partitions, that one request may list.
+
+A larger request is rejected before its items are authorized.
+"""
 
 _ITEMS_PER_TURN = 1_000
 

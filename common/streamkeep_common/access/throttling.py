@@ -17,9 +17,9 @@ from streamkeep_common.image import AccessImage, ClusterImage
 from streamkeep_common.seams import CallInfo, Clock
 
 MAX_CALL_DELAY_S = 1.0
-"""The longest throttle delay of a unary call.
+"""The longest time for which a unary call is throttled.
 
-Such a call has no heartbeats, so it might otherwise time out.
+Unlike a stream, such a call has no heartbeats, so a longer delay could make it time out.
 """
 
 RECHECK_S = 0.25
@@ -32,7 +32,8 @@ separately. Otherwise a client's throttled producers could delay its commits unt
 _EXCESS_TURNS_PER_S = 1
 """The total requests per second allowed on the streaming RPCs that exceed a client's connection quota.
 
-It is above zero so that a client that needs two RPCs at once does not hang.
+These streams are slowed down rather than blocked, so that a client that needs more concurrent streams than
+its quota allows does not hang.
 """
 
 
@@ -49,7 +50,7 @@ class Throttling:
         self.connections: Counter[Limit] = Counter()
 
     def limit(self, name: str, info: CallInfo) -> Limit | None:
-        if info.is_broker:  # It fetches for its queues, whose members are charged instead.
+        if info.is_broker:  # A broker fetches for work queues, whose consumers are charged instead.
             return None
         if name == COMMIT_BYTES:
             produced = self.limit(PRODUCE_BYTES, info)
@@ -145,7 +146,7 @@ class StreamThrottle:
             self._charge(self._connections._replace(value=_EXCESS_TURNS_PER_S), 1)
 
     def take_throttled_ms(self) -> int:
-        """Return the throttle time that has not yet been reported to the client."""
+        """Return the throttle time that has not yet been reported to the client, and count it as reported."""
         whole_ms = int(self._unreported_s * 1_000)
         self._unreported_s -= whole_ms / 1_000
         return whole_ms

@@ -117,7 +117,7 @@ class _Index:
         self._prefix_lengths = sorted({len(name) for _, name in self._prefixed}, reverse=True)
 
     def matching(self, resource_type: str, name: str) -> Iterator[Acl]:
-        """Return the matching rules, most specific first."""
+        """Yield the ACLs whose resource pattern matches this resource, most specific first."""
         yield from self._literal.get((resource_type, name), ())
         for length in self._prefix_lengths:
             yield from self._prefixed.get((resource_type, name[:length]), ())

@@ -1,8 +1,8 @@
 """Ties a producer id to its owner, so that one client cannot fence another or write in its transaction.
 
-The owner is the transactional id or, for a producer without one, the principal. The upper 23 bits of a
-producer id are a hash of the owner, so every broker can check ownership without stored state. Clients need
-not know about this.
+The owner is the transactional id or, for a producer without one, the principal. Bits 40 to 62 of a producer
+id hold a hash of the owner, so every broker can check ownership without stored state. Clients treat the id as
+opaque.
 
 A broker without an authorizer issues ids with zeros in those bits. Any client may use such an id, so running
 producers keep working when authorization is turned on.

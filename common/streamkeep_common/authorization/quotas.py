@@ -12,7 +12,7 @@ from streamkeep_common.image.access import QUOTA_LIMITS
 PRODUCE_BYTES, FETCH_BYTES, REQUESTS, CONNECTIONS = QUOTA_LIMITS
 
 BURST_S = 1.0
-"""An idle client may use this many seconds of its quota at once."""
+"""The burst size of a quota: a client that has been idle may use this many seconds' worth without delay."""
 
 _MIN_PRUNE_SIZE = 1_000
 
@@ -33,7 +33,10 @@ class Limit(NamedTuple):
 def find_limit(
     quotas: Mapping[tuple[str, str], Quota], name: str, principal: str, client_id: str
 ) -> Limit | None:
-    """Return the most specific limit, using Kafka's eight levels of precedence."""
+    """Return the quota limit called `name` that applies to a client, or None if it has no such limit.
+
+    The most specific quota wins, following Kafka's eight levels of precedence for users and client ids.
+    """
     for by_principal in (principal, ANY_PRINCIPAL, ""):
         for by_client in (client_id or WILDCARD, WILDCARD, ""):
             quota = quotas.get((by_principal, by_client))

@@ -46,7 +46,7 @@ def check_acl(acl: Acl) -> None:
 
 
 def check_attempt(principal: str, host: str, operation: str, resource_type: str, name: str) -> None:
-    """Validate the arguments of an access check. The host may be empty."""
+    """Validate a query that asks whether the ACLs would allow an operation. The host may be empty."""
     check_acl(Acl(principal, operation, resource_type, name, host=host or WILDCARD))
     if operation == ALL or "/" in host:
         raise ValueError("an access check needs exactly one operation and one IP address")

@@ -1,8 +1,8 @@
-"""Tracks the coordinators' addresses and the order in which to try them. Pure.
+"""Tracks the coordinators' addresses and the order in which to try them. This module performs no I/O.
 
-The user's bootstrap addresses are kept permanently, and the cluster reports those of its quorum members. A
-failed address is tried last until it responds again, so a dead coordinator delays one request rather than all
-of them. No address is ever abandoned.
+The addresses are the user's bootstrap addresses, which are kept permanently, and those of the quorum members
+that the cluster last reported. An address that has failed is still tried, but last, until it responds again.
+A dead coordinator therefore delays one request rather than all of them.
 """
 
 from __future__ import annotations
@@ -27,9 +27,7 @@ class CoordinatorAddresses:
 
     @property
     def known(self) -> tuple[str, ...]:
-        """All known coordinator addresses: those that the cluster reported, and then the bootstrap
-        addresses.
-        """
+        """All known addresses: those that the cluster reported, followed by the bootstrap addresses."""
         return tuple(dict.fromkeys((*self._members, *self._bootstrap)))
 
     def learn(self, members: Sequence[str]) -> None:
@@ -39,8 +37,8 @@ class CoordinatorAddresses:
     def in_order(self, *, active_first: bool) -> list[str]:
         """Return the addresses in the order in which to try them.
 
-        The active coordinator, or the last one to respond, comes first. Failed addresses come last, oldest
-        failure first.
+        The active coordinator comes first if `active_first` is set, and otherwise the one that last handled a
+        request. Failed addresses always come last, oldest failure first.
         """
         best = (self.active, self._last_answered) if active_first else (self._last_answered, self.active)
         every = dict.fromkeys(address for address in (*best, *self.known) if address)
@@ -48,7 +46,7 @@ class CoordinatorAddresses:
         return hopeful + [address for address in self._failed if address in every]
 
     def has_failed(self, address: str) -> bool:
-        """Return whether the address has not responded since it last failed."""
+        """Return whether the coordinator at this address has failed and has not responded since."""
         return address in self._failed
 
     def answered(self, address: str) -> None:
@@ -74,8 +72,9 @@ class CoordinatorAddresses:
             del self._failed[stranger]
 
     def redirected(self, address: str, to: str) -> None:
-        """Record that the coordinator at `address` is not active, and named `to` as the active one ("" if
-        unknown).
+        """Record that the coordinator at `address` responded that it is not the active one.
+
+        `to` is the address that it gave for the active coordinator, or "" if it gave none.
         """
         self.answered(address)
         if to or self.active == address:
@@ -83,10 +82,11 @@ class CoordinatorAddresses:
 
 
 class Round:
-    """One pass over the coordinators' addresses for one request.
+    """Chooses the coordinator to send a request to next, until every known address has been tried once.
 
-    Addresses are tried in order, except that the target of a redirect is tried next. Each address is tried
-    only once, so two coordinators that redirect to each other cannot cause an endless loop.
+    Addresses are tried in order, except that the target of a redirect is tried next. No address is tried
+    twice, so two coordinators that redirect to each other cannot cause an endless loop. Addresses in
+    `being_asked` are skipped, because they still have the request in flight.
     """
 
     def __init__(self, order: Sequence[str], *, being_asked: Collection[str]) -> None:
@@ -102,9 +102,9 @@ class Round:
         return address
 
     def redirect(self, to: str) -> bool:
-        """Return whether to follow a redirect to `to`, which is so if that address has not been tried yet.
+        """Return whether to follow a redirect to the address `to`, and if so, mark that address as tried.
 
-        The address then counts as tried.
+        A redirect is not followed if the address is empty or has already been tried.
         """
         if not to or to in self._asked:
             return False

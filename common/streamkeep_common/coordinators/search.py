@@ -2,8 +2,8 @@
 
 The next coordinator is tried as soon as the previous one fails or has not responded for HEDGE_DELAY_S. A late
 response still counts, because that coordinator may only be slow. A redirect to the active coordinator is
-followed next. When all have failed, a new round begins after a backoff. A dead, hung or wrong address
-therefore costs little, and no coordinator has two copies of the request in flight.
+followed immediately. When all have failed, they are tried again after a backoff. A dead, hung or wrong
+address therefore costs little, and no coordinator has two copies of the request in flight.
 
 The caller supplies the request and classifies errors. The request must be idempotent, because several
 coordinators may receive it.
@@ -87,8 +87,9 @@ class Search(Generic[T]):
     ) -> None:
         """Prepare the request. `ask` sends it to one address, and `judge` classifies the errors.
 
-        A response for which `is_fallback` is true is a last resort: it is used only if trying each other
-        coordinator gives no better one. Responses that are not used are passed to `discard`.
+        `pace` sets the backoff after all coordinators have failed. A response for which `is_fallback` is true
+        is a last resort: it is used only if no other coordinator gives a better one. Responses that are still
+        unprocessed when the search ends are passed to `discard`.
         """
         self.failures: dict[str, StreamkeepError] = {}
         self._addresses = addresses
@@ -128,7 +129,7 @@ class Search(Generic[T]):
             raise TimeoutError
         return self._fallback[0]
 
-    # --- answers ---
+    # --- handling responses ---
 
     def _collect(self) -> list[T]:
         """Process the coordinators' responses and errors that have arrived.
@@ -170,17 +171,18 @@ class Search(Generic[T]):
         self.failures.pop(address, None)
         self.failures[address] = error
 
-    # --- questions ---
+    # --- sending requests ---
 
     def _ask_next(self, now_s: float) -> list[T]:
         """Send the request to the next coordinator, unless an earlier attempt may still be answered soon.
 
-        Returns an empty list while the search goes on, or a list of one response when it is over.
+        If all coordinators have been tried and one gave a last-resort response, return that response as a
+        one-item list. Otherwise return an empty list.
         """
         while not self._is_waiting(now_s):
             address = self._round.next()
             if address is None:
-                # All coordinators were tried, so settle for a response that was set aside, if any.
+                # All coordinators were tried, so use a last-resort response if there was one.
                 return self._fallback or self._end_round(now_s)
             self._begin(address)
         return []
@@ -194,7 +196,7 @@ class Search(Generic[T]):
             if now_s >= attempt.late_at_s and not attempt.is_late:
                 attempt.is_late = True
                 self._addresses.failed(attempt.address)
-                # keep a more specific error
+                # Do not overwrite an earlier error that says more than a timeout does.
                 if isinstance(self.failures.get(attempt.address, _NOTHING), _GONE):
                     silence = TimedOutError(f"the coordinator at {attempt.address} is not responding")
                     self._note(attempt.address, silence)

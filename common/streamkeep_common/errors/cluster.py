@@ -1,4 +1,4 @@
-"""Errors between the processes of a cluster."""
+"""Errors about the brokers and coordinators of a cluster: their membership, versions and quorum."""
 
 from __future__ import annotations
 

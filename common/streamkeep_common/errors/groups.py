@@ -43,7 +43,7 @@ class GroupFullError(StreamkeepError):
 
 
 class UnknownMemberError(StreamkeepError):
-    """The member's session timed out, and its partitions were reassigned."""
+    """The consumer is no longer a member of its group, usually because its session timed out."""
 
     code = errors_pb2.UNKNOWN_MEMBER
     advice = (

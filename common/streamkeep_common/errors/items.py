@@ -43,14 +43,14 @@ class UnavailableError(StreamkeepError):
 
 
 class UnknownTopicError(StreamkeepError):
-    """The topic does not exist. From a broker, it may only mean that the broker's metadata is stale."""
+    """The topic does not exist. If a broker reports this, its metadata may only be stale."""
 
     code = errors_pb2.UNKNOWN_TOPIC
     advice = "Check the spelling, or create the topic: topics are not created automatically."
 
 
 class UnknownPartitionError(StreamkeepError):
-    """The partition does not exist. From a broker, it may only mean that the broker's metadata is stale."""
+    """The partition does not exist. If a broker reports this, its metadata may only be stale."""
 
     code = errors_pb2.UNKNOWN_PARTITION
     advice = "Partitions are numbered from 0: describe the topic to see how many it has."

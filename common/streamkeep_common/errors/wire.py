@@ -40,7 +40,7 @@ _BY_STATUS: dict[Status, type[StreamkeepError]] = {
 
 
 def to_proto(error: StreamkeepError) -> errors_pb2.Error:
-    """Convert an error for use in a response. The message includes the advice."""
+    """Convert an exception to the Error message of a response. Its text includes the error's advice."""
     return errors_pb2.Error(
         code=error.code, message=str(error), leader=error.leader, active_address=error.active_address
     )

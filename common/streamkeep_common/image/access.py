@@ -32,7 +32,7 @@ class ScramVerifier(NamedTuple):
 
     @classmethod
     def from_record(cls, record: UserRecord) -> ScramVerifier | None:
-        """Return the record's verifier, or None if the record deletes the user."""
+        """Return the password verifier in a user record, or None if the record deletes the user."""
         sha512 = cls(**_scram_fields(record.sha512)) if record.HasField("sha512") else None
         verifier = cls(**_scram_fields(record), sha512=sha512)
         return verifier if any(verifier) else None

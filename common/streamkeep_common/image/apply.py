@@ -61,7 +61,10 @@ T = TypeVar("T")
 
 
 class InconsistentMetadataError(Exception):
-    """A committed record contradicts the image. The image is unchanged, and the process must stop."""
+    """A committed metadata record contradicts the cluster metadata to which it was being applied.
+
+    The metadata is left unchanged, and the process must stop.
+    """
 
 
 def apply(
@@ -75,7 +78,7 @@ def apply(
     InconsistentMetadataError for a record that contradicts the image. `image` is unchanged in both cases.
     """
     if index <= image.index:
-        raise InconsistentMetadataError(f"entry {index} does not follow entry {image.index}")
+        raise InconsistentMetadataError(f"metadata entry {index} does not follow entry {image.index}")
     edit = ImageEdit(image)
     apply_records(edit, records, f"metadata entry {index}")
     return edit.finish(index)
@@ -151,7 +154,9 @@ def _broker(edit: ImageEdit, record: BrokerRecord) -> None:
 def _broker_fenced(edit: ImageEdit, record: BrokerFencedRecord) -> None:
     known = edit.broker(record.broker_id)
     if known is None or known.broker_epoch != record.broker_epoch:
-        raise InvalidEditError(f"broker {record.broker_id} is not at epoch {record.broker_epoch}")
+        raise InvalidEditError(
+            f"broker {record.broker_id} is not registered with epoch {record.broker_epoch}"
+        )
     edit.set_broker(known._replace(fenced=record.fenced))
 
 
@@ -223,7 +228,7 @@ def _partition_change(edit: ImageEdit, record: PartitionChangeRecord) -> None:
 
 
 def _partition_changes(edit: ImageEdit, record: PartitionChangesRecord) -> None:
-    """Apply a metadata record that changes several partitions, one partition at a time."""
+    """Apply a record that changes the leaders, ISRs and epochs of several partitions of one topic."""
     draft = edit.draft(record.topic_id)
     standings = [_leader_and_isr(each) for each in record.standings]
     try:
@@ -251,7 +256,7 @@ def _leader_and_isr(record: PartitionChangeRecord | PartitionStanding) -> Leader
 def _set_leader_and_isr(
     draft: TopicDraft, number: int, leader_and_isr: LeaderAndIsr, leader_epoch: int, partition_epoch: int
 ) -> None:
-    """Set the partition's leader and in-sync replicas."""
+    """Set a partition's leader, ISR and epochs. Raises InvalidEditError if the epochs are out of order."""
     before = _follows(draft, number, leader_epoch, partition_epoch)
     isr, elr, leader, last_members = leader_and_isr
     # The constructor takes a third of the time of _replace, and this is the hottest line when a broker dies.
@@ -285,7 +290,7 @@ def _follows(draft: TopicDraft, number: int, leader_epoch: int, partition_epoch:
     if partition_epoch != before.partition_epoch + 1 or leader_epoch < before.leader_epoch:
         raise InvalidEditError(
             f"{draft.name}-{number} at leader epoch {before.leader_epoch} and partition epoch "
-            f"{before.partition_epoch} cannot go to {leader_epoch} and {partition_epoch}"
+            f"{before.partition_epoch} cannot change to {leader_epoch} and {partition_epoch}"
         )
     return before
 

@@ -1,4 +1,4 @@
-"""The changes between two images, for the components that act on them."""
+"""The changes between two versions of the cluster metadata, for the components that react to them."""
 
 from __future__ import annotations
 

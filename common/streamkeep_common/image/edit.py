@@ -16,7 +16,7 @@ from streamkeep_common.image.partition_counts import PartitionCounts
 
 
 class InvalidEditError(Exception):
-    """A record contradicts the image being edited."""
+    """A metadata record contradicts the cluster metadata to which it is being applied."""
 
 
 class TopicDraft:
@@ -39,7 +39,7 @@ class TopicDraft:
         return self._settings is not None and self._settings != self.was.settings
 
     def set(self, name: str, value: str | None) -> None:
-        """Change a setting. None restores the default."""
+        """Override one of the topic's settings, or restore its default if `value` is None."""
         if self._settings is None:
             self._settings = dict(self.was.settings)
         if value is None:
@@ -110,9 +110,7 @@ class ImageEdit:
         return self._access
 
     def draft(self, topic_id: bytes) -> TopicDraft:
-        """Return a mutable copy of the topic's metadata. Raises InvalidEditError if the topic does not
-        exist.
-        """
+        """Return the mutable copy of a topic's metadata. Raises InvalidEditError for an unknown topic."""
         draft = self._drafts.get(topic_id)
         if draft is None:
             topic = self._topics.get(topic_id)
@@ -156,8 +154,9 @@ class ImageEdit:
             }
 
     def remove_broker(self, broker_id: int) -> None:
-        """Remove a broker. Raises InvalidEditError if it is unfenced, or had replicas when this edit
-        began.
+        """Remove a broker from the cluster metadata, and remember its last broker epoch.
+
+        Raises InvalidEditError if the broker is unknown, is not fenced, or had replicas when this edit began.
         """
         broker = self.broker(broker_id)
         if broker is None or not broker.fenced or broker_id in self._image.hosted:
@@ -177,6 +176,7 @@ class ImageEdit:
     def finish_topics(self, similar: ClusterImage, *, keep: int) -> None:
         """Make all but the newest `keep` edited topics immutable, to save memory while a snapshot loads.
 
+        A topic that is unchanged from `similar`, an earlier image of the cluster, reuses that image's object.
         `finish` will not report these topics as changed.
         """
         while len(self._drafts) > keep:

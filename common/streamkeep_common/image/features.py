@@ -72,9 +72,10 @@ _NESTING = frozenset(
 
 
 def check_known(record: MetadataRecord, where: str) -> str:
-    """Return the record's kind (its oneof name). Raises UnsupportedFeatureError if any part is unknown.
+    """Check that this version understands a metadata record, and return the name of the record's type.
 
-    `where` names the entry or snapshot in error messages.
+    Raises UnsupportedFeatureError if the type or any field is unknown. `where` names the log entry or
+    snapshot that holds the record, for error messages.
     """
     kind = record.WhichOneof("record")
     _check_fields(record, where, "type")

@@ -22,9 +22,9 @@ from streamkeep_proto.v1.metadata_pb2 import (
 
 
 class LeaderAndIsr(NamedTuple):
-    """A partition's leader and in-sync replicas, as in the PartitionStanding message.
+    """A partition's leader (0 for none), in-sync replicas and eligible leader replicas (KIP-966).
 
-    Leader 0 means no leader.
+    While no replica is eligible to lead, `last_members` holds the last replicas that were in either set.
     """
 
     isr: tuple[int, ...]
@@ -34,7 +34,7 @@ class LeaderAndIsr(NamedTuple):
 
 
 class PartitionImage(NamedTuple):
-    """One partition, with the fields of PartitionRecord. Leader 0 means no leader."""
+    """One partition's metadata, with the fields of PartitionRecord in metadata.proto. Leader 0 means none."""
 
     topic_id: bytes
     partition: int
@@ -69,8 +69,8 @@ class PartitionImage(NamedTuple):
     def holders(self) -> frozenset[int]:
         """The replicas that may have every acknowledged record.
 
-        These are the in-sync replicas and the eligible leader replicas (KIP-966). If there are none, they are
-        the replicas that most recently had either role.
+        These are the in-sync replicas and the eligible leader replicas (KIP-966). If both sets are empty,
+        they are the last replicas that were in either set.
         """
         return frozenset(self.isr + self.elr + self.last_members)
 
@@ -177,14 +177,15 @@ class BrokerImage(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ClusterImage:
-    """The state of the metadata log up to `index`. It is immutable, and images share their unchanged parts.
+    """An immutable view of the cluster metadata, after applying the metadata log up to `index`.
 
-    `quorum` holds the coordinators that keep the log, or None if the log has no such record yet; do not
-    modify it. `brokers` is sorted by id.
+    Successive images share their unchanged parts. `quorum` lists the coordinators that replicate the log, or
+    is None if the log has no such record yet; do not modify it. `brokers` is sorted by id.
 
-    Counts are maintained incrementally, because counting 200,000 partitions for a placement or a metric would
-    block the event loop: partitions by leader (0 for none), and replicas by broker and by log directory. Zero
-    counts are omitted.
+    `leader_counts` holds the number of partitions per leader (0 for none), and `replica_counts` and
+    `directory_counts` the number of replicas per broker and per log directory. Zero counts are omitted. The
+    counts are maintained incrementally, because counting 200,000 partitions for a placement or a metric would
+    block the event loop.
 
     `hosted` holds each broker's replica count per topic id, so that a change to one broker requires looking
     at only that broker's topics. It does not list partitions: that would take 60 MiB for 200,000 partitions
@@ -211,8 +212,9 @@ class ClusterImage:
 
     @property
     def cluster_epoch(self) -> int:
-        """The cluster's epoch, which increases with each forced quorum recovery. It is 0 until first
-        recorded.
+        """A number that increases with each forced recovery of the metadata quorum.
+
+        It is 0 until the metadata log has recorded the quorum's members.
         """
         return 0 if self.quorum is None else self.quorum.cluster_epoch
 

@@ -57,17 +57,15 @@ class PartitionCounts:
         self._hosted_edits: dict[int, MapEdit[bytes, int]] = {}
 
     def add(self, partitions: Sequence[PartitionImage]) -> None:
-        """Count new partitions of one topic."""
+        """Add the new partitions of one topic to the leader and replica counts."""
         self._count(partitions, 1)
 
     def remove(self, partitions: Sequence[PartitionImage]) -> None:
-        """Subtract deleted partitions of one topic."""
+        """Subtract the partitions of a deleted topic from the leader and replica counts."""
         self._count(partitions, -1)
 
     def change(self, leaders: Iterable[tuple[int, int]]) -> None:
-        """Update each broker's leader count, given the (old leader, new leader) pair of each changed
-        partition.
-        """
+        """Update the brokers' leader counts, given (old leader, new leader) for each changed partition."""
         for (before, after), count in Counter(leaders).items():
             if before != after:
                 self.leaders.add(before, -count)

@@ -99,7 +99,10 @@ class SnapshotBuilder:
         self._unfrozen = 0
 
     def add(self, records: Sequence[MetadataRecord]) -> None:
-        """Apply the snapshot's next records. Raises like `apply`, after which the builder is unusable."""
+        """Apply the snapshot's next records.
+
+        Raises UnsupportedFeatureError or InconsistentMetadataError, after which the builder is unusable.
+        """
         apply_records(self._edit, records, "the metadata snapshot")
         self._edit.finish_topics(self._similar, keep=1)
         self._unfrozen += len(records)

@@ -1,7 +1,8 @@
-"""Record batches: columns of records, their codecs, and the frames used on the wire and on disk.
+"""Encodes, compresses, validates and decodes record batches.
 
-records.proto describes the format. This package only computes on bytes, with no file, network or clock. No
-other code packs or unpacks frames or inspects a batch's records.
+A batch stores its records in columns: one list of keys, one of values, and so on. A frame is a batch as
+stored in the log, with a fixed-size header. records.proto describes the format. This package only computes on
+bytes, with no file, network or clock.
 """
 
 from streamkeep_common.records.check import check_produced_batch

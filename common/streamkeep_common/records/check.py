@@ -1,7 +1,4 @@
-"""Validates a produced batch before the leader appends it.
-
-Every reader, on any broker and in any client, can decode a batch that passes.
-"""
+"""Validates a produced batch before the leader appends it, so that every broker and client can decode it."""
 
 from __future__ import annotations
 
@@ -143,7 +140,7 @@ def _check_keys(first_null_key: int | None) -> None:
 
 
 def _timestamp_range(batch: RecordBatch, records: Records) -> tuple[int, int]:
-    """Return the smallest and largest timestamps, after checking them against the header."""
+    """Return the smallest and largest record timestamps, after checking them against the batch header."""
     base_ms = lowest_ms = highest_ms = batch.base_timestamp_ms
     if deltas := list(records.timestamp_deltas):
         if deltas[0] != 0:

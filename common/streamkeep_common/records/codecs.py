@@ -34,9 +34,7 @@ _BUFFER_TOO_SMALL = "failed to write whole buffer"
 
 
 class Codec(IntEnum):
-    """The compression codec of a batch's records. Each value is the codec's number in the batch
-    attributes.
-    """
+    """The compression codec of a batch's records, numbered as in the batch attributes."""
 
     NONE = 0
     GZIP = 1
@@ -55,7 +53,7 @@ def codec_of(attributes: int) -> Codec:
 
 
 def compress(codec: Codec, data: bytes) -> bytes:
-    """Compress `data` into one frame. NONE returns it unchanged."""
+    """Compress `data` in the codec's standard format. `Codec.NONE` returns it unchanged."""
     match codec:
         case Codec.NONE:
             return data
@@ -77,10 +75,10 @@ def _compress_lz4(data: bytes) -> bytes:
 
 
 def decompress(codec: Codec, data: bytes, *, max_bytes: int) -> bytes | memoryview:
-    """Decompress one frame into a buffer. NONE returns `data` unchanged.
+    """Decompress `data`, which is in the codec's standard format. `Codec.NONE` returns it unchanged.
 
-    Raises InvalidBatchError if the frame is corrupt, truncated, or contains more than `max_bytes`. At most
-    `max_bytes` is allocated for the contents, whatever the frame claims.
+    Raises InvalidBatchError if the data is corrupt, is truncated, or decompresses to more than `max_bytes`.
+    No output buffer exceeds that limit, whatever size the data claims.
     """
     match codec:
         case Codec.NONE:

@@ -127,7 +127,11 @@ def emptied_frame(header: FrameHeader, leader_flags: int = 0) -> bytes:
 
 
 def rest_of_frame(frame: bytes, header: FrameHeader, offset: int) -> bytes:
-    """Return a stored batch with only the records from `offset` onward. `offset` must be within the batch."""
+    """Re-encode a stored batch with only its records from `offset` onward.
+
+    `offset` must lie within the batch, after its first offset. The result is marked as compacted and is never
+    transactional, so do not use this on a transactional batch.
+    """
     assert header.base_offset < offset < header.next_offset, f"{offset} is not within the frame"
     (batch,) = LogSegment.FromString(frame).batches
     columns = decode_batch(batch, check=False, null_headers=True)

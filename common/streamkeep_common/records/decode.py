@@ -27,9 +27,9 @@ class RecordColumns:
     timestamps_ms: list[int]
     """The timestamps in ms since 1970-01-01 UTC. All are equal if the topic uses the log append time."""
     headers: dict[int, list[tuple[str, bytes]]]
-    """The headers of the records that have any, by index.
+    """The headers of the records that have any, keyed by record index.
 
-    A null value is b"" unless `null_headers` was set.
+    A null header value is b"", or None if `decode_batch` was called with `null_headers`.
     """
 
     def __len__(self) -> int:
@@ -43,11 +43,11 @@ def decode_batch(
     max_bytes: int = MAX_RECORDS_BYTES,
     null_headers: bool = False,
 ) -> RecordColumns:
-    """Decode the batch's records. `check=False` skips the checksums of an already verified frame.
+    """Decode the batch's records. `check=False` skips the checksums, for a batch that is already verified.
 
     `max_bytes` limits the decompressed size. With `null_headers`, a null header value is None rather than
-    b"". Raises CorruptDataError, with the offset, if the batch is corrupt, and UnknownCodecError or
-    UnsupportedFeatureError if only a newer version can read it.
+    b"". Raises CorruptDataError, whose message names the offset, if the batch is corrupt, and
+    UnknownCodecError or UnsupportedFeatureError if only a newer version can read it.
     """
     payload = batch.records
     codec = codec_of(batch.attributes)
@@ -77,7 +77,7 @@ def _take_headers(
     Adjacent records, such as the rows of a database transaction, often have equal headers. Those are decoded
     only once, because comparing two entries is much cheaper than decoding one.
     """
-    # The first two are only a sample: a wrong guess affects speed, not correctness.
+    # Guess from the first two entries whether headers repeat. A wrong guess only affects speed.
     if len(entries) < 2 or entries[0].values != entries[1].values:
         return {entry.index: _pairs(entry, null_headers=null_headers) for entry in entries}
     headers, previous = {}, b""
@@ -94,7 +94,7 @@ def _pairs(entry: RecordHeaders, *, null_headers: bool) -> list[tuple[str, bytes
     # Slicing a repeated field is faster than iterating over it.
     pairs = list(zip(entry.names[:], entry.values[:], strict=True))
     for place in entry.null_values if null_headers else ():
-        pairs[place] = (entry.names[place], None)  # type: ignore[assignment]  # only for who asked for it
+        pairs[place] = (entry.names[place], None)  # type: ignore[assignment]  # the caller asked for None
     return pairs
 
 

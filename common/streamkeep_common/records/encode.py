@@ -25,8 +25,8 @@ from streamkeep_proto.v1.records_pb2 import RecordBatch, RecordHeaders, Records
 
 Headers = Sequence[tuple[str, bytes | None]]
 
-# A column is serialized in pieces: a repeated field may be concatenated, and a buffer that stays below the
-# allocator's threshold for fresh pages (128 KiB) makes the whole four times as fast.
+# Keys and values are serialized in pieces of about this size, which protobuf allows to be concatenated. That
+# is four times as fast, because each buffer stays below the allocator's mmap threshold (128 KiB).
 _PIECE_BYTES = 64 * KIB
 _ENTRY_OVERHEAD_BYTES = 4
 
@@ -68,8 +68,8 @@ def encode_batch(
     """Encode the records as a batch.
 
     `keys` has one item per record, as does `timestamps_ms` unless it is a single number for all. `headers` is
-    keyed by record index. Raises ValueError if the columns disagree or exceed a limit, TypeError for an item
-    that is not bytes, and BatchTooLargeError if the result is too large.
+    keyed by record index. Raises ValueError if these lists differ in length or exceed a limit, TypeError for
+    a key or value that is neither bytes nor None, and BatchTooLargeError if the result is too large.
     """
     count = len(values)
     _check_columns(count, keys, timestamps_ms, headers)
@@ -173,7 +173,7 @@ def _serialize_column(name: str, column: Sequence[bytes | None]) -> tuple[list[b
     A null is serialized as empty bytes.
     """
     try:
-        # Looking for nulls costs as much as serializing; protobuf refuses them anyway.
+        # Searching for nulls costs as much as serializing, so rely on protobuf's TypeError to reveal them.
         return _serialize_pieces(name, column), []
     except TypeError:
         nulls = [index for index, item in enumerate(column) if item is None]
@@ -183,7 +183,7 @@ def _serialize_column(name: str, column: Sequence[bytes | None]) -> tuple[list[b
 
 
 def _serialize_pieces(name: str, column: Sequence[bytes | None]) -> list[bytes]:
-    # The first item is only a sample: a wrong guess affects speed, not correctness.
+    # Estimate the size of the items from the first one. A wrong estimate only affects speed.
     step = max(1, _PIECE_BYTES // (len(column[0] or b"") + _ENTRY_OVERHEAD_BYTES))
     return [
         Records(**{name: column[start : start + step]}).SerializeToString()  # type: ignore[arg-type]

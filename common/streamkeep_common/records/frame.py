@@ -160,7 +160,7 @@ def records_crc(produced: ProducedValues, *payload: Buffer) -> int:
 
 
 def verify_records(header: FrameHeader, payload: Buffer) -> None:
-    """Raise CorruptBatchError unless `payload` matches the producer's checksum."""
+    """Raise CorruptBatchError unless a batch's records match the size and checksum in its header."""
     if len(payload) != header.records_bytes:
         raise CorruptBatchError(f"the batch has {len(payload)} of {header.records_bytes} bytes of records")
     if records_crc(header[5:13], payload) != header.records_crc32c:
@@ -168,10 +168,9 @@ def verify_records(header: FrameHeader, payload: Buffer) -> None:
 
 
 def verify_batch(batch: RecordBatch, payload: bytes) -> None:
-    """Verify the header checksum and the records checksum of a batch from a log. `payload` is
-    `batch.records`.
+    """Verify both checksums of a batch that was read from a log. `payload` is `batch.records`.
 
-    Raises the same errors as `unpack_header` and `verify_records`.
+    Raises CorruptBatchError for a mismatch, and UnsupportedFeatureError for a newer layout version.
     """
     verified_header(batch, payload)
 

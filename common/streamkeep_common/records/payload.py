@@ -1,4 +1,4 @@
-"""Parses a batch's bytes into columns, checking limits before anything is allocated.
+"""Decompresses and parses the records of a batch, with bounds on the memory that this may take.
 
 Parsing can take thirty times the payload's size in memory. A large payload is therefore scanned first, and is
 rejected if it has too many protobuf fields for the batch's record count.
@@ -25,7 +25,8 @@ _VARINT, _FIXED64, _LENGTH_DELIMITED, _FIXED32 = 0, 1, 2, 5
 _FIXED_BYTES = {_FIXED64: 8, _FIXED32: 4}
 _MAX_VARINT_BYTES = 10
 
-# A record has key, value and headers fields. A batch has its packed columns, each possibly in pieces.
+# Each record has up to three protobuf fields: key, value and headers. The batch also has four packed lists
+# (timestamps, offsets, null keys and null values), each of which may be split over several fields.
 _FIELDS_PER_RECORD = 3
 _FIELDS_PER_BATCH = 64
 _PACKED_COLUMNS = 4
@@ -46,10 +47,10 @@ _NULL_HEADERS_TAG = RecordHeaders.NULL_VALUES_FIELD_NUMBER << 3 | _LENGTH_DELIMI
 
 
 def open_records(codec: Codec, payload: bytes, record_count: int, *, max_bytes: int) -> Records:
-    """Return the columns of a batch that claims `record_count` records.
+    """Decompress and parse the records of a batch whose header says that it has `record_count` records.
 
-    Raises InvalidBatchError if the payload is corrupt, decompresses to more than `max_bytes`, or has columns
-    that disagree with the count or each other. The caller must check offset_deltas.
+    Raises InvalidBatchError if the payload is corrupt, decompresses to more than `max_bytes`, or has lists of
+    keys, values, timestamps or headers that do not fit the count. The caller must check `offset_deltas`.
     """
     data = decompress(codec, payload, max_bytes=max_bytes)
     if len(data) > WALKED_ABOVE_BYTES:
@@ -96,7 +97,7 @@ def _check_headers(headers: Sequence[RecordHeaders], record_count: int) -> None:
         count = len(entry.names)
         if count != len(entry.values):
             raise InvalidBatchError(
-                f"record {entry.index} has {count} header names, {len(entry.values)} values"
+                f"record {entry.index} has {count} header names but {len(entry.values)} values"
             )
         if entry.null_values:
             _check_nulls(entry.null_values, entry.values, f"record {entry.index}: header value")

@@ -1,4 +1,4 @@
-"""The record timestamps of a batch that a producer is filling. Pure.
+"""The record timestamps of a batch that a producer is filling. This module performs no I/O.
 
 Most records have the same timestamp as the previous record, so a timestamp is stored only when it changes.
 """
@@ -23,7 +23,7 @@ class Timestamps:
 
     @classmethod
     def of(cls, column: Sequence[int]) -> Timestamps:
-        """Build from one timestamp per record. There must be at least one."""
+        """Create the timestamps of a batch from a non-empty list with one timestamp per record."""
         timestamps = cls(column[0])
         timestamps.extend(1, column[1:])
         return timestamps

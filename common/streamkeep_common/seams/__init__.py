@@ -1,8 +1,8 @@
-"""Seams: the interfaces through which components use the clock, network, disk and threads.
+"""The interfaces through which components use the clock, network, disk and threads.
 
-Every component receives them through its constructor. `seams.real` implements them on the operating system,
-`tests/sim` implements them in a simulation, and one contract suite tests both. Randomness is simply a
-`random.Random`.
+Every component receives them through its constructor, so that tests can replace them. `seams.real` implements
+them on the operating system, `tests/sim` implements them in a simulation, and the same contract tests run
+against both. Randomness needs no interface: components take a `random.Random`.
 """
 
 from streamkeep_common.seams.clock import Clock

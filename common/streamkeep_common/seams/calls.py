@@ -29,7 +29,7 @@ R = TypeVar("R", bound=Message)
 
 
 class ServedStream(ServerStream[Any, Any], Protocol):
-    """The server's end of an RPC. It parses incoming messages as `request_type`, which the listener sets."""
+    """The server's end of an RPC, through which the listener also reports the handler's outcome."""
 
     def finish(self, error: RpcError | None) -> None:
         """Tell the client that the handler has finished, normally or with `error`."""

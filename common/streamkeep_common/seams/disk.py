@@ -1,9 +1,9 @@
 """The interface to the disk: files, directories, and the calls that make them survive a power failure.
 
 All calls are synchronous. The caller decides what runs on the event loop (appends to the page cache, cached
-reads) and what runs on a worker (flushes, cold reads, deletions). Failures are the system's OSError: ENOSPC
-for a full disk, EIO for a broken one. Data is durable only after `DiskFile.sync` or `FileSystem.sync`, and
-file names only after `sync_directory` or `FileSystem.sync`.
+reads) and what runs on a worker thread (flushes, uncached reads, deletions). Failures are the system's
+OSError: ENOSPC for a full disk, EIO for a broken one. Data is durable only after `DiskFile.sync` or
+`FileSystem.sync`, and file names only after `sync_directory` or `FileSystem.sync`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class DiskFile(Protocol):
         ...
 
     def read_cached(self, position: int, size: int) -> bytes | None:
-        """Like `read` if all the data is cached; otherwise return None without blocking."""
+        """Read like `read` if all the data is in the page cache. Otherwise return None without blocking."""
         ...
 
     def append(self, buffers: Sequence[bytes]) -> None:
@@ -134,9 +134,7 @@ class Disk(Protocol):
         ...
 
     def sync_directory(self, path: Path) -> None:
-        """Flush a directory (fsync), so that the creation, renaming and removal of its files survive a
-        crash.
-        """
+        """Flush a directory (fsync), making the creation, renaming and removal of its files durable."""
         ...
 
     def lock(self, path: Path) -> DiskLock:

@@ -1,4 +1,4 @@
-"""The headers of a call as names and ASCII values, which is how both transports carry them."""
+"""Converts an RPC's headers to and from the ASCII name and value pairs that gRPC and direct TCP carry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Serializes and parses messages, and enforces the size limit."""
+"""Serializes and parses the protobuf messages of RPCs, and limits the size of those that are sent."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ class Headers:
     credentials, the server uses this id to apply them to the channel's open streams too.
     """
     forwarded_for: str = ""
-    """The client on whose behalf a broker makes the call; see `security.server_calls`."""
+    """The identity of the client whose request a broker is forwarding; see `security.server_calls`."""
 
 
 NO_HEADERS: Final = Headers()
@@ -104,7 +104,7 @@ class StreamMethod(Generic[Q, R]):
 
 
 class Connection(Protocol):
-    """A client's connection to a listener with TLS."""
+    """The server's handle on a client's connection to a listener that has TLS configured."""
 
     @property
     def is_tls(self) -> bool:
@@ -117,9 +117,7 @@ class Connection(Protocol):
         ...
 
     def admit(self) -> None:
-        """Mark the connection as authenticated. Until then, its lifetime and the bytes it may send are
-        limited.
-        """
+        """Mark the connection as authenticated, which lifts the limits on its lifetime and on bytes read."""
         ...
 
     def close(self) -> None:
@@ -177,8 +175,9 @@ class ClientStream(Protocol[Q_contra, R_co]):
         ...
 
     async def receive(self) -> R_co | None:
-        """Return the next message, or None if the server ended the stream normally. Raises RpcError
-        otherwise.
+        """Return the next message, or None if the server ended the stream normally.
+
+        Raises RpcError if the stream failed.
         """
         ...
 
@@ -250,9 +249,7 @@ class Service:
 
 
 class ByteStream(Protocol):
-    """The server side of a raw byte connection, for protocols other than Streamkeep's own, such as
-    Kafka's.
-    """
+    """The server side of a raw byte connection, used for other protocols such as Kafka's."""
 
     @property
     def info(self) -> CallInfo: ...
@@ -263,10 +260,9 @@ class ByteStream(Protocol):
         ...
 
     async def read(self, size: int) -> bytes:
-        """Read exactly `size` bytes. Memory is allocated only as data arrives, and a cancelled read loses no
-        data.
+        """Read exactly `size` bytes, or raise EOFError if the client disconnected before sending that many.
 
-        Data that arrived before the client disconnected is still returned. After that, this raises EOFError.
+        Memory is allocated only as data arrives, and a cancelled read loses no data.
         """
         ...
 

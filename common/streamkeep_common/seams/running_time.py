@@ -1,10 +1,9 @@
 """Running time: a measure of time that leaves out the periods in which this process was stalled.
 
-While a process is stopped, starved of CPU or busy with one long pass of its event loop, its peers' messages
-wait unread. Measured in real time, healthy peers would then look silent. Every timeout that declares a peer
-dead therefore uses running time: a timer that fires late counts only for the duration that it was set for.
-`RunningClock` is for code that compares timestamps, and `RunningTimer` and `RunningTimeout` are for code that
-waits.
+While a process is suspended, starved of CPU or blocking its event loop, its peers' messages wait unread.
+Measured in real time, healthy peers would then look silent. Every timeout that declares a peer dead therefore
+uses running time: a timer that fires late counts only for the duration that it was set for. `RunningClock` is
+for code that compares timestamps, and `RunningTimer` and `RunningTimeout` are for code that waits.
 
 Running time is never ahead of real time, so it can only make a timeout expire later. It must not be used for
 a lease, whose holder has to stop in time even if it was suspended, or to limit how long work may run.
@@ -79,10 +78,10 @@ class RunningClock:
 
 
 class RunningTimer:
-    """Like `loop.call_later`, but time in which the process is suspended or its loop is blocked is not
-    counted.
+    """Like `loop.call_later`, but does not count time in which the process is suspended or blocked.
 
-    Pausing and restarting the timer is much cheaper than creating one, so it can guard every message.
+    Pausing and restarting the timer is much cheaper than creating one, so it can be restarted for every
+    message.
     """
 
     def __init__(self, delay_s: float, callback: Callable[[], object]) -> None:
@@ -114,7 +113,7 @@ class RunningTimer:
         self._timer = None
         if not self._steps_left:
             return
-        if until_s == self._step_ends_s:  # otherwise the timer was restarted meanwhile
+        if until_s == self._step_ends_s:  # otherwise the timer was restarted during this step
             self._steps_left -= 1
             self._step_ends_s = self._loop.time() + self._step_s
         if self._steps_left:
@@ -124,9 +123,7 @@ class RunningTimer:
 
 
 class RunningTimeout:
-    """Like `asyncio.timeout`, but time in which the process is suspended or its loop is blocked is not
-    counted.
-    """
+    """Like `asyncio.timeout`, but does not count time in which the process is suspended or blocked."""
 
     def __init__(self, delay_s: float) -> None:
         self._delay_s = delay_s

@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class Worker(Protocol):
-    """One thread with a queue. Call only from the event loop that started it."""
+    """A thread that runs queued blocking functions in order. Use it only from the loop that started it."""
 
     def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Queue `work` after all earlier work. The future receives its result or exception.

@@ -105,10 +105,9 @@ class AuthenticatingChannel:
         return ExplainedStream(self._inner.open(replace(method, headers=headers)), explain)
 
     def _retriable(self, headers: Headers, error: RpcError) -> RpcError:
-        """Return the error to raise for a failed call, converting UNAUTHENTICATED to the retriable
-        UNAVAILABLE.
+        """Return the error to raise for a failed call, turning UNAUTHENTICATED into UNAVAILABLE.
 
-        The retry logs in again, which shows whether the credentials are still valid.
+        The caller then retries and logs in again, which shows whether the credentials are still valid.
         """
         self._forget(headers, error)
         return RpcError(Status.UNAVAILABLE, error.detail) if error.status is Status.UNAUTHENTICATED else error

@@ -77,9 +77,11 @@ class Authenticator:
             self._tokens.close()
 
     def _check_connection(self, info: CallInfo, *, has_credentials: bool) -> float:
-        """Check that the connection is acceptable, and return when its client certificate expires, in ms.
+        """Check the connection's use of TLS, and return when its client certificate expires, in ms.
 
-        The expiry is checked on every call, because TLS checks it only during the handshake.
+        Returns infinity without a certificate. Raises RefusedError if the certificate has expired, or if the
+        connection is plaintext where TLS is required. The expiry is checked on every call, because TLS checks
+        it only during the handshake.
         """
         connection = info.connection
         if connection is None or not connection.is_tls:

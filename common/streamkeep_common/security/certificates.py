@@ -1,4 +1,4 @@
-"""The principal and the lifetime of a client certificate that TLS has verified."""
+"""Extracts the principal and the expiry time from a client certificate that TLS has verified."""
 
 from __future__ import annotations
 

@@ -109,7 +109,7 @@ async def _call_without_blocking(function: Callable[[], object]) -> object:
     except Exception as error:
         if not _WRONG_THREAD.search(str(error)):
             raise
-    return function()  # It uses something that is tied to the loop's thread.
+    return function()  # The function works only on the event loop's thread, so call it again here.
 
 
 def _checked_token(text: object) -> str:
@@ -123,7 +123,11 @@ def _checked_token(text: object) -> str:
 
 
 def read_secret(path: str | os.PathLike[str] | None, kind: str) -> str:
-    """Return the file's text without a final newline. Raises ValueError, whose message includes `kind`."""
+    """Read a password or token from a file, without trailing newlines.
+
+    Raises ValueError if the file is unreadable, empty or too long. `kind` ("password" or "token") names the
+    secret in the error message.
+    """
     assert path is not None, "a secret or a file is required"
     try:
         with open(path, encoding="utf-8") as file:

@@ -1,4 +1,4 @@
-"""The result of authentication."""
+"""The outcomes of authenticating a caller: its identity, or the error that rejects it."""
 
 from __future__ import annotations
 
@@ -36,15 +36,13 @@ class Identity:
     revocation: Callable[[], str] = str
 
     def lapse(self, now_ms: int) -> str:
-        """Return why the identity is no longer valid, or "" while it is."""
+        """Return a message if the identity has expired or been revoked, or "" if it is still valid."""
         if now_ms >= self.expires_ms:
             return f"the {self.mechanism} credentials of {self.principal} have expired"
         return self.revocation()
 
     def renews(self, earlier: Identity) -> bool:
-        """Return whether this identity has the same principal and mechanism as `earlier`, and
-        expires later.
-        """
+        """Return whether this identity has the principal and mechanism of `earlier`, but expires later."""
         is_same = (self.principal, self.mechanism) == (earlier.principal, earlier.mechanism)
         return is_same and self.expires_ms > earlier.expires_ms
 

@@ -54,7 +54,10 @@ _logger = logging.getLogger(__name__)
 
 
 class Key(NamedTuple):
-    """A public key for signatures. RFC 7517 makes its id optional, and lets several keys share one."""
+    """One of the OpenID provider's public keys, and the signature algorithms that it may verify.
+
+    RFC 7517 makes `key_id` optional, and lets several keys share one.
+    """
 
     key_id: str | None
     algorithms: tuple[str, ...]
@@ -158,7 +161,7 @@ def _discover(settings: SecuritySettings) -> str:
             f"the OIDC discovery document is for the issuer {str(issuer)[:200]!r}, not for 'oidc_issuer'"
         )
     if not isinstance(url, str) or not HTTPS_URL.match(url):
-        raise ValueError("its discovery document has no https URL in jwks_uri")
+        raise ValueError("the OIDC discovery document has no https URL in jwks_uri")
     return url
 
 
@@ -192,7 +195,7 @@ def _parse(data: bytes) -> list[Key]:
 
 
 def _key_of(entry: Any) -> Key | None:
-    """Parse one JWKS entry. Return None if it is malformed or not a supported signing key (RFC 7517, 5)."""
+    """Parse one key of a JWKS (RFC 7517). Return None if it is malformed or not a supported signing key."""
     if not isinstance(entry, dict) or "d" in entry or not _is_for_signatures(entry):
         return None
     kind = "RSA" if entry.get("kty") == "RSA" else f"{entry.get('kty')} {entry.get('crv')}"

@@ -1,4 +1,4 @@
-"""Builds the real network, with the layers that a client's options or a server's settings require."""
+"""Builds the network for a client's or server's outgoing calls, with TLS and authentication as needed."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ MAX_LINES: Final = 50
 
 
 def client_network(tls: Tls | None, credentials: Credentials | None, client_id: str = "") -> Network:
-    """Build a client's network.
+    """Build the network through which a client connects, with its TLS settings, credentials and client id.
 
-    Raises OSError for unusable TLS files, and ImportError for a missing extra.
+    Raises OSError for unusable TLS files, and ImportError if password login needs a missing package.
     """
     contexts = None if tls is None else TlsContexts(tls, clock=RealClock())
     network: Network = RecordNetwork(GrpcNetwork(contexts), tls=contexts)
@@ -49,8 +49,7 @@ def server_network(contexts: TlsContexts, transport: Network) -> Network:
 class RefusalLog:
     """Logs why other servers reject this server's calls.
 
-    To avoid flooding the log, each reason is logged once per WINDOW_S, and at most MAX_LINES reasons are
-    logged.
+    To avoid flooding the log, it logs at most MAX_LINES messages per WINDOW_S, and each of them only once.
     """
 
     def __init__(self, logger: logging.Logger) -> None:

@@ -2,7 +2,8 @@
 
 A session token has the form `expiry.user.signature`, so the server stores nothing per session. The signature
 depends on the user's stored password hash, so removing the user or changing the password ends all of that
-user's sessions.
+user's sessions. The signing key is random, so a token is valid only on the listener that issued it, and only
+until the server restarts.
 """
 
 from __future__ import annotations
@@ -70,7 +71,11 @@ class Passwords:
         return ServerExchange(mechanism, client_first, partial(self._verifier, mechanism))
 
     async def finish(self, exchange: ServerExchange, client_final: str) -> tuple[str, Identity]:
-        """Return the server's final message and the user's identity. Raises RefusedError or RpcError."""
+        """Check the client's final SCRAM message, and return the server's reply and the user's identity.
+
+        Raises RefusedError for a wrong password or unknown user, and RpcError if the user was changed during
+        the login.
+        """
         signature = exchange.verify(client_final)
         if signature is None:
             await self._refuse(exchange.mechanism, exchange.user, exchange.verifier)
@@ -133,8 +138,8 @@ class Passwords:
         The fake credentials make an unknown user look the same as a wrong password.
         """
         label = "salt" if mechanism == scram.MECHANISM else mechanism
-        # Like a real salt, the fake one must be the same on every server and after a restart. The cluster id
-        # suits: it is 128 random bits that a server reveals only to admitted callers.
+        # Like a real salt, the fake one must be the same on every server and after a restart. It is derived
+        # from the cluster id, which is 128 random bits that a server reveals only to accepted callers.
         salt = hmac.digest(self._cluster_id().encode(), f"{label} {user}".encode(), "sha256")
         key = self._sign(f"key {user}")
         return self._stored(mechanism, user) or ScramVerifier(salt, scram.ITERATIONS, key, key)

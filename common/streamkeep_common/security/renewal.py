@@ -27,7 +27,7 @@ No server accepts them any later, whatever its `oidc_clock_skew_ms`.
 def renewal_wait_s(remaining_s: float) -> float:
     """Return the seconds to wait before trying to renew credentials that expire in `remaining_s`.
 
-    Returns infinity if they expired so long ago that it is time to give up.
+    Returns infinity if they expired more than GIVE_UP_S ago.
     """
     if remaining_s < -GIVE_UP_S:
         return math.inf

@@ -1,4 +1,4 @@
-"""SCRAM (RFC 5802, RFC 7677): verifiers, and the server's side of an exchange.
+"""Creates SCRAM password verifiers, and runs the server side of a SCRAM login (RFC 5802, RFC 7677).
 
 The scramp library is an optional dependency, so it is imported when first needed. Its server class is not
 used, because it rejects messages that Kafka accepts; see `ServerExchange.verify`.
@@ -103,8 +103,7 @@ class ServerExchange:
         self.challenge = f"r={self._nonce},s={_base64(self.verifier.salt)},i={self.verifier.iterations}"
 
     def verify(self, client_final: str) -> str | None:
-        """Check the client's final SCRAM message. Return the server's final message, or None if the check
-        fails.
+        """Check the client's final SCRAM message, and return the server's reply, or None if the check fails.
 
         Like Kafka, this accepts the nonce of librdkafka before 2.6.1, which repeats the client's nonce in
         front of the combined client and server nonce.

@@ -1,5 +1,8 @@
 """Lets only brokers and coordinators make server-to-server calls, even if ACLs are not enforced.
 
+The servers are identified by the settings `broker_principals` and `coordinator_principals`. If both are
+empty, any caller on the default listener may make these calls.
+
 A broker may also forward a Kafka client's administrative request to the active coordinator, as in KIP-590.
 The call then runs with the client's identity and none of the broker's privileges.
 """

@@ -59,9 +59,7 @@ class TlsNetwork:
         return _Channel(address, self)
 
     async def explain(self, address: str, error: RpcError, loaded: LoadedTls) -> RpcError:
-        """If a call failed because of TLS, return an UNAUTHENTICATED error that says why; else return
-        `error`.
-        """
+        """Return an UNAUTHENTICATED error with the cause if TLS made a call fail, and otherwise `error`."""
         may_be_tls = _NOT_CONNECTED in error.detail and not _NOT_REACHED.search(error.detail)
         if may_be_tls and (cause := await self._diagnose(address, loaded)):
             error = RpcError(Status.UNAUTHENTICATED, cause)
@@ -80,9 +78,7 @@ class TlsNetwork:
 
 @dataclass(slots=True, eq=False)
 class _Dialed:
-    """A gRPC channel, the certificate files that it was created with, and its unfinished calls and
-    streams.
-    """
+    """A gRPC channel, the TLS files that it was created with, and its unfinished calls and streams."""
 
     channel: Channel
     loaded: LoadedTls

@@ -100,15 +100,15 @@ class TokenSource:
         if outcome != self.latest:
             self._note_clock_error(outcome)
         self.latest = outcome
-        # A little early, so that a channel's timer, which halves the same lifetime, finds it due.
+        # Make the renewal due just before the channels' renewal timers fire, so that they get a new token.
         self._due_s = self._clock.monotonic() + 0.9 * renewal_wait_s(self.remaining_s(outcome))
 
     async def _first_answer(self) -> str | Exception:
-        """Wait until any pending token request finishes, starting one if needed, and return its token or
-        error.
+        """Wait for the first pending token request to finish, and return its token or error.
 
-        A caller that gives up leaves its request running for the next caller. Otherwise a token function that
-        is slower than the callers' timeout could never deliver a token.
+        A request is started if none is pending. If none finishes in time, another is started alongside and a
+        TimeoutError is returned. A caller that gives up leaves its request running for the next caller.
+        Otherwise a token function that is slower than the callers' timeout could never deliver a token.
         """
         self._requests = {each for each in self._requests if not each.done() or self._is_current(each)}
         if not self._requests:
@@ -126,7 +126,7 @@ class TokenSource:
         return (
             outcomes[0]
             if outcomes
-            else TimeoutError("the token callback of the application has not returned in time")
+            else TimeoutError("the application's token function did not return in time")
         )
 
     def _start_request(self) -> None:

@@ -57,7 +57,7 @@ class Tokens:
             raise RefusedError(f"the token {_REASONS.get(type(error), 'is malformed')}") from None
 
     async def _signing_key(self, token: str) -> Key:
-        """Return the provider's key that signed the token. Raises RefusedError if there is none."""
+        """Return the provider's key that signed the token. Raises RefusedError if no key did."""
         header = jwt.get_unverified_header(token)
         cached = self._keys.cached()
         if key := _find_signer(token, header, cached):

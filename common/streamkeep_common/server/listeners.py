@@ -33,7 +33,7 @@ class Listeners:
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
         self.further: tuple[ListenerAddress, ...] = ()
-        """The advertised addresses of the additional listeners."""
+        """The names and advertised addresses of all listeners except the default one."""
         self._listeners: list[Listener] = []
 
     @property
@@ -55,9 +55,10 @@ class Listeners:
         *,
         serve_kafka: Callable[[ListenerSettings], Awaitable[Listener]] | None = None,
     ) -> None:
-        """Start all listeners. Raises OSError if an address cannot be bound.
+        """Start a listener for each entry of `settings`, the first of which is the default listener.
 
-        `image` provides the metadata, and `serve_kafka` starts a listener with `protocol=kafka`.
+        `image` returns the current cluster metadata, and `serve_kafka` starts a listener with
+        `protocol=kafka`. Raises OSError if an address cannot be bound.
         """
         default, *further = settings
         services = [*services, Service(AUTHENTICATION_SERVICE, {WHO_AM_I: _who_am_i}, {})]
@@ -108,7 +109,7 @@ async def _serve_secured(
             settings.listen,
         )
     # A server with a TLS listener starts its plaintext listeners here too. Those listeners reject
-    # server-to-server calls, so that nobody can use them to bypass TLS authentication.
+    # server-to-server calls, so that no client can use them to bypass TLS authentication.
     listener = SecuredListener(
         settings,
         accounts,

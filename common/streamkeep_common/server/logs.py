@@ -30,7 +30,10 @@ class LogFormat(Enum):
 def configure(
     *, level: str = "info", log_format: LogFormat = LogFormat.JSON, stream: TextIO | None = None
 ) -> None:
-    """Send events at `level` (debug, info, warning, error) or above to `stream` (stderr) only."""
+    """Replace all log handlers with one that writes to `stream`, which defaults to stderr.
+
+    `level` is the lowest level that is logged: debug, info, warning or error.
+    """
     out = sys.stderr if stream is None else stream
     handler = logging.StreamHandler(out)
     is_console = log_format is LogFormat.CONSOLE

@@ -1,6 +1,6 @@
-"""The entry point that `python -m streamkeep_broker` and the coordinator share.
+"""The `main` function that the broker and coordinator programs share.
 
-It runs the broker or coordinator with the real clock, disks, network and threads.
+It loads the settings, and runs the server with the real clock, disks, network and threads.
 """
 
 from __future__ import annotations
@@ -185,4 +185,4 @@ def _replace_closed_streams() -> None:
     """Replace standard streams that were closed at startup (`>&-`), which Python sets to None."""
     for name in ("stdout", "stderr"):
         if getattr(sys, name) is None:
-            setattr(sys, name, open(os.devnull, "w"))  # noqa: SIM115 - for as long as the process lives
+            setattr(sys, name, open(os.devnull, "w"))  # noqa: SIM115 - stays open until the process exits

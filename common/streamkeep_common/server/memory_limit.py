@@ -9,7 +9,7 @@ _LIMITS = ("memory.max", "memory/memory.limit_in_bytes")
 
 
 def memory_limit_bytes(cgroup: Path = Path("/sys/fs/cgroup")) -> int | None:
-    """Return this process's cgroup memory limit, or None if there is none or it cannot be determined."""
+    """Return this process's cgroup memory limit, or None if it is unlimited or cannot be determined."""
     for name in _LIMITS:
         try:
             text = (cgroup / name).read_text().strip()

@@ -1,7 +1,6 @@
-"""Metrics, and the small HTTP endpoint where Prometheus fetches them.
+"""A server's metrics, and the small HTTP endpoint from which Prometheus scrapes them.
 
-The only importer of prometheus_client. The endpoint answers `GET /metrics` and nothing else, from the
-event loop, without a thread or a task of its own.
+The endpoint answers only `GET /metrics`, and runs on the event loop without a thread or task of its own.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The readiness probe, which has its own health service name, separate from liveness.
+"""The readiness probe, which gRPC's health service reports under its own name, separately from liveness.
 
 A server is live as soon as its port is open. A rolling restart must wait until each server is ready again, or
 a partition or the quorum could be left with too few members.

@@ -27,7 +27,7 @@ from streamkeep_common.settings.types import Address, Choice, Integer
 DEFAULT_LISTENER = "default"
 """The listener for traffic between servers, and for clients that use no other listener."""
 
-_WILDCARDS = ("", "0.0.0.0", "::")  # noqa: S104 (compared with, not listened on)
+_WILDCARDS = ("", "0.0.0.0", "::")  # noqa: S104 (only compared with the configured host)
 
 RECORD_PORT = (
     "record_port",
@@ -90,7 +90,7 @@ def is_wildcard(address: str) -> bool:
     """Return whether the address is a wildcard, which a server can listen on but clients cannot use."""
     try:
         return ip_address(address.rpartition(":")[0].strip("[]")).is_unspecified
-    except ValueError:  # a name
+    except ValueError:  # a host name rather than an IP address
         return False
 
 

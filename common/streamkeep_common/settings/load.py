@@ -85,7 +85,9 @@ def _from_environment(table: SettingsTable, environment: Mapping[str, str]) -> d
 def _read_named_file(table: SettingsTable, name: str, text: str) -> tuple[str, str]:
     """Resolve a variable such as STREAMKEEP_BROKER_RACK_FILE, which names a file that contains the value.
 
-    This suits values that an init step computes, or that must not appear in a container's environment.
+    Returns the setting's name and the file's text; any other variable's `name` and `text` are returned
+    unchanged. Such files suit values that an init container computes, or that must not appear in the
+    environment.
     """
     setting = name.removesuffix(_IN_FILE)
     if name in table or not name.endswith(_IN_FILE) or setting not in table:

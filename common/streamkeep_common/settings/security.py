@@ -205,7 +205,7 @@ class SecuritySettings:
 
     @property
     def security_values(self) -> dict[str, Any]:
-        """The security settings only, by name."""
+        """The values of the TLS and authentication settings by name, without the fields of subclasses."""
         return {each.name: getattr(self, each.name) for each in fields(SecuritySettings)}
 
     @property

@@ -36,12 +36,12 @@ class Setting:
 
     @property
     def environment(self) -> str:
-        """The environment variable that sets it, e.g. STREAMKEEP_BROKER_LISTEN."""
+        """The name of this setting's environment variable, such as STREAMKEEP_BROKER_LISTEN."""
         return environment_prefix(self.scope) + self.name.upper().replace(".", "_")
 
     @property
     def flag(self) -> str:
-        """The command-line option that sets it, e.g. --data-dirs."""
+        """This setting's command-line option, such as --data-dirs."""
         return "--" + self.name.replace("_", "-")
 
     @property
@@ -66,9 +66,7 @@ class Setting:
         return f"'{text}'" if len(text) <= 80 else f"'{text[:80]}...'"
 
     def canonical(self, text: str) -> str:
-        """Normalize a value for storage: numbers are converted to the base unit, and lists lose their
-        spaces.
-        """
+        """Normalize a value for storage, for example from `7d` to `604800000`. Raises InvalidSettingError."""
         return self.type.format(self.parse(text))
 
 
@@ -134,8 +132,9 @@ class SettingsTable:
         return self[name].parse(text)
 
     def validate(self, overrides: Mapping[str, str]) -> dict[str, str]:
-        """Validate the settings, and return them normalized. Raises UnknownSettingError or
-        InvalidSettingError.
+        """Return the given settings with normalized values.
+
+        Raises UnknownSettingError or InvalidSettingError.
         """
         return {name: self[name].canonical(overrides[name]) for name in sorted(overrides)}
 

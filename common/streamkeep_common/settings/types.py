@@ -23,7 +23,7 @@ _ADDRESS = re.compile(rf"(\[[0-9A-Fa-f:.]+\]|{_LABEL}(?:\.{_LABEL})*\.?):([0-9]{
 
 
 class SettingType(Protocol):
-    """How a setting's value is written."""
+    """The type of a setting, which parses, formats and describes its values."""
 
     @property
     def description(self) -> str:
@@ -128,7 +128,7 @@ class Words:
 
 @dataclass(frozen=True, slots=True)
 class Ratio:
-    """A fraction between 0 and 1."""
+    """A setting type for a fraction between 0 and 1."""
 
     @property
     def description(self) -> str:
@@ -145,7 +145,7 @@ class Ratio:
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """Any short text of printable characters."""
+    """A setting type for short text of printable characters."""
 
     max_characters: int = 249
 
@@ -164,7 +164,7 @@ class Text:
 
 @dataclass(frozen=True, slots=True)
 class Secret:
-    """Text that is never shown, not even in an error message about it."""
+    """A setting type for text that is never shown, not even in an error message about it."""
 
     max_characters: int = 4_096
 
@@ -183,7 +183,10 @@ class Secret:
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """A host:port. Port 0 (any free port) is only for listen addresses; `optional` allows an empty value."""
+    """A setting type for a host:port.
+
+    A listen address sets `lowest_port` to 0, which allows any free port. `optional` allows an empty value.
+    """
 
     lowest_port: int = 1
     optional: bool = False
@@ -221,9 +224,7 @@ class MemberList:
         )
 
     def parse(self, text: str) -> tuple[tuple[int, str], ...]:
-        """Return (id, address) pairs sorted by id. An empty address stands for this coordinator's own
-        address.
-        """
+        """Return (id, address) pairs sorted by id. An empty address means this coordinator's own."""
         members = dict(self._member(part.strip()) for part in text.split(",")) if text.strip() else {}
         count = text.count(",") + 1 if members else 0
         if len(members) != count or count > self.max_members or (count > 1 and "" in members.values()):
@@ -243,7 +244,7 @@ class MemberList:
 
 @dataclass(frozen=True, slots=True)
 class AddressList:
-    """At least one host:port, separated by commas."""
+    """A setting type for one or more host:port addresses, separated by commas."""
 
     @property
     def description(self) -> str:
@@ -261,7 +262,7 @@ class AddressList:
 
 @dataclass(frozen=True, slots=True)
 class Directory:
-    """The path of a directory; it need not exist."""
+    """A setting type for the path of a directory, which need not exist."""
 
     @property
     def description(self) -> str:
@@ -278,7 +279,7 @@ class Directory:
 
 @dataclass(frozen=True, slots=True)
 class DirectoryList:
-    """One or more distinct paths, separated by commas."""
+    """A setting type for one or more distinct directory paths, separated by commas."""
 
     @property
     def description(self) -> str:

@@ -40,7 +40,7 @@ class _Directory:
 
 
 class MemoryDisk:
-    """An in-memory `seams.Disk` for one simulated machine. Creating it corresponds to booting the machine."""
+    """An in-memory `seams.Disk` for one server. Each has its own boot id, like a separate machine."""
 
     def __init__(self, clock: Clock, rng: random.Random) -> None:
         self.access = RLock()
@@ -52,9 +52,7 @@ class MemoryDisk:
         self.write_file(_BOOT_ID, _boot_id(rng))
 
     def kill(self) -> None:
-        """Simulate a crash of the process that uses this disk: release its locks and invalidate its open
-        files.
-        """
+        """Simulate a crash of the process that uses this disk, which loses its locks and open files."""
         with self.access:
             self.life += 1
             self._locks.clear()

@@ -80,7 +80,7 @@ class MemoryListener:
         await self._calls.stop(grace_s)
 
     def kill(self) -> None:
-        """Break connections as the death of a process would, without waiting for handlers."""
+        """Break all connections as if the server process had died, without waiting for handlers."""
         self._refusing = True
         for stream in self._calls.streams:
             stream.finish(RpcError(Status.UNAVAILABLE, "Connection closed by the server"))

@@ -23,8 +23,9 @@ R = TypeVar("R", bound=Message)
 WINDOW_BYTES: Final = 1024 * 1024
 """The unread bytes allowed in one direction before the sender waits. The last message may exceed it."""
 _CREDIT_BYTES: Final = WINDOW_BYTES // 4
-"""The receiver reports its progress to the sender after this many bytes, because waking the sender
-is costly.
+"""How many bytes a receiver reads before it tells the sender that there is room for more.
+
+It does not do so after every message, because waking the sender is costly.
 """
 
 

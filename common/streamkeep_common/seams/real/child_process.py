@@ -25,9 +25,7 @@ MAX_MESSAGE_BYTES = 64 * MIB
 
 
 class ChildProcess:
-    """A child process, and the parent's connection to it. Call `close` when done, even if the child
-    exited.
-    """
+    """A child process and the parent's connection to it. Call `close` even if the child has exited."""
 
     def __init__(
         self, process: Process, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, *, isolated: bool
@@ -66,15 +64,12 @@ class ChildProcess:
         return cls(process, reader, writer, isolated=isolated)
 
     def send(self, message: bytes) -> None:
-        """Queue a message for the child. If the child has exited, it is dropped and `receive` returns
-        None.
-        """
+        """Queue a message for the child. If the child has exited, the message is silently dropped."""
         if not self._writer.is_closing():
             self._writer.write(message + b"\n")
 
     def send_eof(self) -> None:
-        """Close the sending direction, so that the child reads end of file. The child can still send
-        messages.
+        """Stop sending, so that the child reads end of file. The child can still send messages.
 
         This is safe to call from a signal handler.
         """
@@ -120,12 +115,12 @@ class ParentChannel:
         self._received = bytearray()
 
     def send(self, message: bytes) -> None:
-        """Send a message to the parent. If the parent has died, it is dropped and `receive` returns None."""
+        """Send a message to the parent. If the parent has died, the message is silently dropped."""
         with suppress(ConnectionError):
             self._socket.sendall(message + b"\n")
 
     def poll(self, timeout_s: float) -> bool:
-        """Wait up to `timeout_s`, and return whether a message or end of file has arrived."""
+        """Wait up to `timeout_s`, and return whether any data or end of file has arrived from the parent."""
         return bool(self._received or select.select([self._socket], [], [], timeout_s)[0])
 
     def receive(self) -> bytes | None:

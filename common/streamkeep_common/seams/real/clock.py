@@ -1,4 +1,4 @@
-"""The machine's clock. The only module that asks the system for the time."""
+"""Implements the clock interface with the operating system's clocks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ class RealClock:
     `monotonic` is also the time source of asyncio's loop, so deadlines and timers agree.
     """
 
-    monotonic = staticmethod(time.monotonic)  # noqa: TID251 - this is the seam; some call it for each record
+    monotonic = staticmethod(time.monotonic)  # noqa: TID251 - unwrapped, as it is called per record
 
     def now_ms(self) -> int:
         return time.time_ns() // 1_000_000

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from streamkeep_common.seams.disk import FileSystemSpace
 
-_MAX_BUFFERS = max(16, os.sysconf("SC_IOV_MAX"))  # the least that POSIX promises
+_MAX_BUFFERS = max(16, os.sysconf("SC_IOV_MAX"))  # POSIX guarantees at least 16
 _FILE_MODE = 0o644
 # Before this kernel, syncfs did not report write-back errors, so it is treated as unavailable.
 _SYNCFS_REPORTS_SINCE = (5, 8)
@@ -69,7 +69,7 @@ class RealDisk:
         return path.stat().st_mtime_ns // 1_000_000
 
     def list_directory(self, path: Path) -> list[str]:
-        return sorted(os.listdir(path))  # noqa: PTH208 (names, not paths, and ten thousand of them)
+        return sorted(os.listdir(path))  # noqa: PTH208 (Path objects are slow for large directories)
 
     def make_directories(self, path: Path) -> None:
         path.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""The network of a real machine: gRPC over TCP."""
+"""Implements the network interface with gRPC over TCP."""
 
 from __future__ import annotations
 

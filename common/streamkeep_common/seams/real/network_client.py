@@ -1,4 +1,4 @@
-"""The calling side of the gRPC network: channels and client streams."""
+"""The client side of the gRPC transport: channels and streams."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 In grpc.aio, cancelling a pending read ends the call (on the client) or loses the message (on the server). A
 dedicated task therefore reads, which makes an `asyncio.timeout` around `receive` harmless: the next `receive`
-gets the message. Reading small messages ahead also offsets the cost of the extra hop.
+gets the message. Reading small messages ahead makes up for the cost of switching between the two tasks.
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ R = TypeVar("R", bound=Message)
 Context = grpc.aio.ServicerContext[Any, Any]
 
 CANCELLATION_S: Final = 0.5
-"""How long a cancelled handler may take to exit before its client is notified anyway."""
+"""How long a stopping server waits for cancelled RPC handlers to exit before it ends their calls."""
 MAX_DETAIL_CHARACTERS: Final = 1_000
 """The maximum length of an error's text. gRPC replaces the status of a call whose trailers are too large."""
 NEVER_S: Final = 3_600.0
@@ -74,7 +74,7 @@ async def listen(address: str, services: Sequence[Service], tls: ServerTls | Non
     relay = None if tls is None else TlsRelay(tls)
     server = grpc.aio.server(options=SERVER_OPTIONS if relay is None else TLS_SERVER_OPTIONS)
     calls = _RunningCalls(CallInfo if relay is None else relay.caller)
-    # A service may come in several parts. One with its own `is_serving` exists only for probes.
+    # List each service once for reflection. Those with `is_serving` exist only for health checks.
     names = list(dict.fromkeys(each.name for each in services if each.is_serving is None))
     server.add_generic_rpc_handlers(
         (*(_handlers_of(service, calls) for service in services), Reflection(names))

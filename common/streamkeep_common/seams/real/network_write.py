@@ -1,7 +1,7 @@
 """Writes a server's message to a gRPC stream, and finishes the write even if the sending task is cancelled.
 
-In grpc.aio, there is no way to tell when a cancelled write has been sent. Writes therefore run in future
-callbacks, which are faster than a task per write.
+In grpc.aio, there is no way to tell when a cancelled write has been sent, so a write must not run in the task
+that requested it. It is driven by callbacks on futures instead, which is faster than a task per write.
 """
 
 from __future__ import annotations

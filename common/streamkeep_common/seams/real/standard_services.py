@@ -30,7 +30,10 @@ REFLECTION_SERVICE: Final = "grpc.reflection.v1alpha.ServerReflection"
 
 
 async def add_health(server: grpc.aio.Server, services: Sequence[Service]) -> Health:
-    """Report the server ("") and each service as SERVING, unless the service reports its own state."""
+    """Add gRPC's health service to the server, and return it.
+
+    It reports SERVING for the whole server and for each service, except those with an `is_serving` function.
+    """
     health = Health({each.name: each.is_serving for each in services if each.is_serving is not None})
     health_pb2_grpc.add_HealthServicer_to_server(health, server)
     for service in services:

@@ -70,8 +70,8 @@ class RealWorker:
         self._complete(_Outcome(self._ended, None, None))
 
     def _complete(self, outcome: _Outcome) -> None:
-        # Appended before the flag is read, and the loop clears the flag before it reads the queue: an
-        # outcome that finds the flag set is seen by the delivery that set it.
+        # No lock is needed. This thread appends before it reads the flag, and `_deliver` clears the flag
+        # before it reads the queue. So if the flag is set, a scheduled `_deliver` will see this outcome.
         self._outcomes.append(outcome)
         if self._delivery_is_due:
             return

@@ -14,9 +14,9 @@ from typing import Any, Final
 DEAD_AFTER_MS: Final = 10_000
 """How long sent data may remain unacknowledged before the peer is considered dead."""
 BACKLOG: Final = 1_024
-"""The listen backlog. After a failover, all clients connect at once."""
+"""The listen backlog. It is large because all clients reconnect at the same time after a failover."""
 
-_WILDCARDS: Final = {"0.0.0.0", "::"}  # noqa: S104 (an operator's choice, compared with)
+_WILDCARDS: Final = {"0.0.0.0", "::"}  # noqa: S104 (only compared with the configured host)
 _OPTIONS: Final = {
     "TCP_USER_TIMEOUT": DEAD_AFTER_MS,
     "TCP_KEEPIDLE": 5,
@@ -39,9 +39,9 @@ def notice_dead_peer(connection: Any) -> None:
 
 
 def extend_user_timeout(connection: Any, unread_s: float) -> None:
-    """Extend TCP_USER_TIMEOUT by `unread_s`, the time for which a live peer has not been reading.
+    """Set the socket's TCP_USER_TIMEOUT to DEAD_AFTER_MS plus `unread_s` seconds.
 
-    Without this, the kernel would treat the slow peer as dead.
+    This lets a live peer pause its reading for that much longer before the kernel treats it as dead.
     """
     if hasattr(socket, "TCP_USER_TIMEOUT"):
         timeout_ms = DEAD_AFTER_MS + int(1_000 * unread_s)
@@ -54,7 +54,7 @@ def hang_up(connection: Any) -> None:
 
     Closing is not enough after a fork, because the child holds the socket too.
     """
-    # The sockets of uvloop's transports cannot do this. An error means that the peer has disconnected.
+    # uvloop's socket objects have no working shutdown, so use a duplicate. An error means the peer is gone.
     with suppress(OSError), socket.socket(fileno=os.dup(connection.fileno())) as same:
         same.shutdown(socket.SHUT_RDWR)
 
@@ -75,7 +75,10 @@ async def resolve(host: str) -> list[str]:
 async def accept_on(
     address: str, protocol: Callable[[], asyncio.BaseProtocol]
 ) -> tuple[str, list[asyncio.Server]]:
-    """Listen on host:port (port 0 = any). Returns the bound address, and the servers. Raises OSError."""
+    """Listen on host:port (port 0 picks a free one), and return the bound address and the asyncio servers.
+
+    There is one server for each IP address of the host. Raises OSError if the address cannot be bound.
+    """
     host, _, port = address.rpartition(":")
     if not host or not port.isdecimal():
         raise OSError(errno.EINVAL, f"cannot listen on {address}: it is not host:port")

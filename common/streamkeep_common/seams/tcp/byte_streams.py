@@ -1,4 +1,4 @@
-"""Listens for plain TCP connections, whose protocol is up to the handler."""
+"""Accepts TCP connections and passes each to a handler as a raw byte stream, as Kafka listeners need."""
 
 from __future__ import annotations
 
@@ -95,13 +95,13 @@ class TcpByteStream(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        peer = transport.get_extra_info("peername")  # None if it has gone already
+        peer = transport.get_extra_info("peername")  # None if the client has already disconnected
         connection = transport.get_extra_info("connection")
         self.info = CallInfo(f"{peer[0]}:{peer[1]}" if peer else "", connection=connection)
         if (sock := transport.get_extra_info("socket")) is not None:
             notice_dead_peer(sock)
             extend_user_timeout(sock, UNREAD_S)
-            with suppress(OSError):  # the peer has gone already, which the transport notices
+            with suppress(OSError):  # the peer has already disconnected, which the transport notices
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._on_connected(self)
 

@@ -23,7 +23,11 @@ R = TypeVar("R", bound=Message)
 
 
 class Endpoint(NamedTuple):
-    """The host:port to connect to. If `listener_id` is set, the server there must have that id."""
+    """Where and how to open a direct TCP connection to a server.
+
+    `address` is its host:port. If `listener_id` is set, the server there must send that id in its greeting.
+    `accepts_headers` is false for an older server that does not understand call headers.
+    """
 
     address: str
     listener_id: bytes = b""
@@ -88,9 +92,7 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
 
     @property
     def is_accepted(self) -> bool:
-        """Whether the TCP connection was established, even if the peer turned out not to be a Streamkeep
-        server.
-        """
+        """Whether a TCP connection was established, even if the peer was not a Streamkeep server."""
         return self._transport is not None
 
     async def is_reached(self) -> bool:
@@ -116,7 +118,7 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
             try:
                 async with RunningTimeout(CONNECT_TIMEOUT_S):
                     await asyncio.get_running_loop().create_connection(self._protocol, each, int(port))
-            except OSError:  # among them TimeoutError
+            except OSError:  # includes TimeoutError
                 if number == len(found):
                     raise
             else:

@@ -1,4 +1,6 @@
-"""The framing of a connection, and the reassembly of frames from arbitrary chunks. Pure.
+"""The wire format of direct TCP connections, and the reassembly of its frames from received bytes.
+
+This module performs no I/O. Each frame consists of:
 
     payload length   uint32, little-endian, at most MAX_MESSAGE_BYTES
     kind             uint8, a Kind
@@ -51,7 +53,7 @@ _KINDS: Final = {kind.value: kind for kind in Kind}
 
 
 class Frame(NamedTuple):
-    """One frame of a connection."""
+    """One unit of the TCP transport's protocol: a protobuf message, or a control frame such as OPEN."""
 
     kind: Kind
     payload: bytes | bytearray
@@ -91,8 +93,7 @@ class FrameReader:
         return memoryview(self._large)[self._end :]
 
     def take(self, count: int) -> list[Frame]:
-        """Process the `count` bytes just received into `buffer()`, and return the frames that are now
-        complete.
+        """Process the `count` bytes just received into `buffer()`, and return the frames that they complete.
 
         Raises FrameError for an invalid frame.
         """

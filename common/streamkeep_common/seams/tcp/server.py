@@ -26,8 +26,10 @@ R = TypeVar("R", bound=Message)
 OPENING_S: Final = 10.0
 """How long a client may take to send its first frame before it is disconnected."""
 LINGER_S: Final = 5.0
-"""How long a client may take to close a finished stream. If the server closed first, the client's next
-write would cause a reset, which could discard data that the client has not read yet.
+"""How long the server waits for a client to close the connection after its stream has ended.
+
+If the server closed first, the client's next write would cause a reset, which could discard data that the
+client has not read yet.
 """
 SHUTDOWN_LINGER_S: Final = 0.2
 """How long a client may take to close a finished stream while the server is shutting down."""
@@ -96,7 +98,7 @@ class TcpServerStream(StreamEnd, Generic[Q, R]):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        peer = transport.get_extra_info("peername")  # None if it has gone already
+        peer = transport.get_extra_info("peername")  # None if the client has already disconnected
         connection = transport.get_extra_info("connection")
         self.info = CallInfo(f"{peer[0]}:{peer[1]}" if peer else "", connection=connection)
         self.drop_after(OPENING_S)
@@ -189,7 +191,7 @@ class TcpListener:
             await asyncio.wait(tuple(self._streams))
 
     def connected(self, stream: TcpServerStream[Any, Any]) -> None:
-        """Track a newly connected client, and drop it at once if the server is stopping."""
+        """Track a newly connected client, and disconnect it immediately if the server is stopping."""
         self._streams[stream.gone] = stream
         stream.gone.add_done_callback(self._streams.pop)
         if self.is_stopping:

@@ -1,4 +1,4 @@
-"""What both ends of a stream share: framing and flow control, and noticing that the peer is gone."""
+"""The framing, flow control and dead peer detection that both ends of a direct TCP stream share."""
 
 from __future__ import annotations
 
@@ -18,14 +18,15 @@ MESSAGE_BYTES: Final = 64
 """The bytes added to each message's size for flow control, so that empty messages count too."""
 
 MESSAGES_IN_A_ROW: Final = 32
-"""Yield to other tasks after this many messages, even if more are queued."""
+"""How many queued messages a receiver may take before it yields to other asyncio tasks."""
 
 COPIED_BYTES: Final = 32 * KIB
 """The size below which a message's pieces are joined into one write, because each write can wake the peer."""
 
 PROBE_S: Final = 1.0
-"""How often a stream that has paused reading sends a probe, to detect a dead peer and show that it
-is alive.
+"""How often a stream that has paused reading sends a keepalive frame.
+
+The frame tells the peer that this end is alive, and the write fails if the peer is dead.
 """
 
 Payload = bytes | bytearray
@@ -56,7 +57,7 @@ class StreamEnd(asyncio.BufferedProtocol):
         self._extended: asyncio.TimerHandle | None = None
         """The timer that restores the normal TCP user timeout, or None if the timeout is not extended."""
 
-    # --- in ---
+    # --- receiving ---
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not subclass it
@@ -164,7 +165,7 @@ class StreamEnd(asyncio.BufferedProtocol):
             self._write(Kind.PROBE)
         self._probing = asyncio.get_running_loop().call_later(PROBE_S, self._probe)
 
-    # --- out ---
+    # --- sending ---
 
     def pause_writing(self) -> None:
         self._is_full = True
@@ -178,7 +179,7 @@ class StreamEnd(asyncio.BufferedProtocol):
         if self._transport is None or self._transport.is_closing():
             return
         small = [HEADER.pack(sum(map(len, pieces)), kind)]
-        for piece in pieces:  # not `writelines`, which forgets to pause in Python 3.12.0 to 3.13.1
+        for piece in pieces:  # `writelines` applies no backpressure in Python 3.12.0 to 3.13.1
             if len(piece) < COPIED_BYTES:
                 small.append(piece)
                 continue
@@ -189,7 +190,7 @@ class StreamEnd(asyncio.BufferedProtocol):
             self._transport.write(b"".join(small))
 
     async def _wait_for_room(self) -> None:
-        """Wait until the peer has read most of what was written, or the stream has ended."""
+        """Wait until the connection's write buffer has room again, or the stream has ended."""
         while self._is_full and self._may_send():
             self._room = asyncio.get_running_loop().create_future()
             await self._room

@@ -38,7 +38,10 @@ _SNIFFED_BYTES: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class ServerTls:
-    """What a listener needs for TLS. `on_refused` is given the peer and the reason of a failed handshake."""
+    """A listener's TLS configuration, and the tracker of its connections that have not authenticated yet.
+
+    `on_refused` is called with the peer's address and the reason whenever a handshake fails.
+    """
 
     contexts: TlsContexts
     pending: PendingConnections[AcceptedConnection]
@@ -84,7 +87,7 @@ class AcceptedConnection(TlsLayer):
     # --- the socket's protocol ---
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        peer = transport.get_extra_info("peername")  # None if it has gone already
+        peer = transport.get_extra_info("peername")  # None if the client has already disconnected
         self.peer = f"{peer[0]}:{peer[1]}" if peer else ""
         self._close_unless_admitted(AUTHENTICATION_S)
         super().connection_made(transport)
@@ -134,10 +137,9 @@ class AcceptedConnection(TlsLayer):
             self._forward(data)
 
     def _sniff(self, first: bytes) -> memoryview:
-        """Detect from a connection's first bytes whether the client uses TLS, and return the bytes to
-        process.
+        """Detect from a connection's first bytes whether the client uses TLS.
 
-        The result is empty until enough bytes have arrived to decide.
+        Returns those bytes for processing, or nothing until enough have arrived to decide.
         """
         if len(first) < _SNIFFED_BYTES:
             self._first_bytes = first

@@ -32,9 +32,7 @@ _File = str | os.PathLike[str] | None
 
 @dataclass(frozen=True, slots=True, eq=False)
 class LoadedTls:
-    """The certificate, key and CA files as loaded at one time: an SSL context, and their raw bytes for
-    gRPC.
-    """
+    """One loaded version of the certificate, key and CA files: an SSL context, and the PEM data for gRPC."""
 
     context: ssl.SSLContext
     authorities: bytes | None
@@ -43,7 +41,8 @@ class LoadedTls:
     server_name: str | None
     faults: Faults
     expires_ms: float
-    """The earliest expiry time of the certificate and its intermediates, or infinity if there are none."""
+    """The earliest expiry time of the certificate and its intermediates, or infinity without a certificate.
+    """
     authorities_expire_ms: float
     """When the first CA certificate expires, not counting those that have already been renewed."""
     outdated_ms: float
@@ -57,17 +56,13 @@ class LoadedTls:
 
 
 class TlsContexts:
-    """Provides an up-to-date SSL context for a client or a server.
+    """Provides an SSL context for a client or a server, and reloads it when its PEM files change.
 
-    A server passes `verify_clients` to the constructor, to say whether it requires client certificates; a
-    client leaves it None.
+    A server passes `verify_clients` to say whether it requires client certificates; a client leaves it None.
 
-
-
-    This class reloads the certificate, key and CA files when they change, and checks them for faults such as
-    expiry. The initial files are used despite any fault, since there is no alternative. Changed files are
-    rejected if they introduce a new fault, unless the certificate in use has expired. Raises OSError if the
-    initial files cannot be loaded.
+    The certificate, key and CA files are checked for faults such as expiry. The initial files are used
+    despite any fault, since there is no alternative. Changed files are rejected if they introduce a new
+    fault, unless the certificate in use has expired. Raises OSError if the initial files cannot be loaded.
     """
 
     def __init__(

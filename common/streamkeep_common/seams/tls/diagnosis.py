@@ -1,6 +1,4 @@
-"""Finds out why a TLS connection to a server fails. gRPC itself reports only that the server is
-unavailable.
-"""
+"""Finds out why a TLS connection fails, because gRPC reports only that the server is unavailable."""
 
 from __future__ import annotations
 
@@ -29,7 +27,10 @@ _CAUSES: Final = {
 
 
 async def diagnose(address: str, tls: LoadedTls) -> str:
-    """Return why a handshake fails, or "" if it succeeds or the server is unreachable."""
+    """Make a test TLS connection to the server at `address`, and return why its handshake fails.
+
+    Returns "" if the handshake succeeds or the server is unreachable.
+    """
     host, _, port = address.rpartition(":")
     host = host.strip("[]")
     probe, loop = _Probe(), asyncio.get_running_loop()

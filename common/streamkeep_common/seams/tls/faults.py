@@ -1,5 +1,6 @@
-"""Checks whether certificate files that load correctly would still fail a handshake in OpenSSL or
-BoringSSL.
+"""Finds the faults, such as expiry, that let TLS files load but make their handshakes fail.
+
+The checks cover both Python's OpenSSL and gRPC's BoringSSL.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ CHUNK_BYTES: Final = 256 * KIB
 class _Scratch(threading.local):
     """A receive buffer shared by all connections of a thread.
 
-    Sharing is safe, because received bytes are passed on at once.
+    Sharing is safe, because received bytes are passed on immediately.
     """
 
     @cached_property
@@ -52,7 +52,7 @@ class TlsLayer(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast(asyncio.Transport, transport)
-        with suppress(OSError):  # the peer has gone already, which the transport notices
+        with suppress(OSError):  # the peer has already disconnected, which the transport notices
             transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._inner.connection_made(cast(asyncio.Transport, self))
         self._decrypt(b"")
@@ -139,9 +139,7 @@ class TlsLayer(asyncio.BufferedProtocol):
         self.write(b"".join(early))
 
     def _deliver(self) -> None:
-        """Decrypt the received data and pass it to the application protocol, until SSLWantReadError is
-        raised.
-        """
+        """Decrypt the received data and pass it to the inner protocol. Raises SSLWantReadError when done."""
         while not self._socket.is_closing():
             self._fill(cast(memoryview, self._inner.get_buffer(-1)))
 

@@ -1,6 +1,7 @@
-"""Reads the few facts about PEM certificates that `ssl` does not expose. Pure.
+"""Parses the few fields of PEM certificates that `ssl` does not expose. This module performs no I/O.
 
-Nothing here decides whom to trust: the TLS libraries do. The SDK has no X.509 library, to stay small.
+It exists because the SDK depends on no X.509 library, to stay small. It does not decide which certificates to
+trust; the TLS libraries do.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class Certificate(NamedTuple):
 
 
 def certificates_in(text: bytes) -> list[Certificate]:
-    """Return the certificates in file order, skipping other blocks and malformed ones."""
+    """Parse the certificates in a PEM file, in order, skipping malformed ones and other kinds of block."""
     return [each for block in _BLOCK.finditer(text) if (each := _parse(block)) is not None]
 
 

@@ -1,4 +1,4 @@
-"""Bounds the number of connections that have not authenticated yet. Pure."""
+"""Bounds the number of connections that have not authenticated yet. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -23,9 +23,7 @@ class PendingConnections(Generic[C]):
         return len(self._hosts)
 
     def add(self, connection: C, host: str) -> C | None:
-        """Track a new unauthenticated connection. If that exceeds the limit, return the connection to
-        evict.
-        """
+        """Track a new unauthenticated connection. If that exceeds the limit, return one to close."""
         self._hosts[connection] = host
         self._by_host.setdefault(host, {})[connection] = None
         if len(self._hosts) <= self._limit:
