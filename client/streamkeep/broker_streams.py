@@ -33,11 +33,15 @@ partition.
 """
 
 _BROKEN = (Status.INTERNAL, Status.UNKNOWN)
-"""gRPC and proxies report some broken connections with these statuses, so the stream is reopened."""
+"""The statuses with which gRPC and proxies report some broken connections. They are converted to a retriable
+error, so that the stream is reopened.
+"""
 
 RECONNECT = RetryPolicy(first_wait_ms=20, max_wait_ms=80)
-"""The backoff before a stream is reopened. Attempts never stop, so the retry budget does not apply. They
-are cheap, and each failed one triggers a metadata refresh that may find a new leader."""
+"""The backoff before a stream is reopened. The client never stops reconnecting, so the policy's retry budget
+does not apply. The waits are short because attempts are cheap, and each failed one triggers a metadata
+refresh that may find a new leader.
+"""
 
 _logger = get_logger(__name__)
 
@@ -69,8 +73,8 @@ async def run_stream(
     """Open a stream to a broker, send and receive on it through `handler`, and return the error that ended it
     or kept it from opening.
 
-    `name` identifies the stream in the log. This never raises, because the senders and readers that depend on
-    the stream would then wait forever.
+    `name` identifies the stream in the log. Even an unexpected exception is logged and returned as an error,
+    because the senders and readers that depend on the stream would otherwise wait forever.
     """
     try:
         return await exchange(await open_stream(), handler)
@@ -84,7 +88,7 @@ async def run_stream(
 
 
 async def exchange(stream: ClientStream[Q, R], handler: StreamHandler[Q, R]) -> StreamkeepError:
-    """Send and receive until the stream ends, and return the reason."""
+    """Send and receive on an open stream through `handler`, and return the error that ended the stream."""
     sending = start_task(_catch(lambda: handler.send_loop(stream)))
     receiving = start_task(_catch(lambda: _receive_loop(stream, handler)))
     try:
@@ -125,8 +129,8 @@ async def _catch(direction: Callable[[], Awaitable[None]]) -> StreamkeepError:
 
 
 class LeadershipChecks:
-    """Rate-limits the metadata refreshes that a broker triggers when it is unsure of its partition
-    leadership.
+    """Rate-limits the metadata refreshes that the client makes while a broker reports that it cannot confirm
+    that it still leads a partition.
     """
 
     def __init__(self, clock: Clock) -> None:

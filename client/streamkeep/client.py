@@ -22,7 +22,9 @@ from streamkeep_common.seams.memory.addresses import is_in_process
 from streamkeep_common.seams.network import Network, RpcError, UnaryMethod
 
 BROKER_TIMEOUT_S = 5.0
-"""The timeout of a call to a broker. After it, the call is better retried, perhaps on a new leader."""
+"""The default timeout of one call to a broker. A slower call is abandoned so that it can be retried, perhaps
+on a new leader.
+"""
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)

@@ -1,9 +1,11 @@
 """The client's view of the cluster: partition leaders and broker addresses.
 
-Pure. Responses from different coordinators may be stale or arrive out of order. A partition's state is
-therefore replaced only by one with a greater (leader epoch, partition epoch), and a topic's id only by a
-response from later in the metadata log. The exception is a forced recovery of the coordinator quorum, which
-raises the cluster epoch and invalidates all earlier metadata.
+Responses from different coordinators may be stale or arrive out of order. A partition's state is therefore
+never replaced by one with a lower (leader epoch, partition epoch), nor a topic's id by a response from
+earlier in the metadata log. The exception is a forced recovery of the coordinator quorum, which raises the
+cluster epoch and invalidates all earlier metadata.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ index, so the next response about the topic replaces the cached one.
 
 @dataclass(slots=True)
 class PartitionView:
-    """One partition. `address` is empty while its leader is unknown."""
+    """The cached leader and epochs of one partition. `address` is the leader's, or empty if it is unknown."""
 
     leader: int
     leader_epoch: int
@@ -37,7 +39,9 @@ class PartitionView:
 
 @dataclass(slots=True)
 class TopicView:
-    """One topic, with its partitions by number."""
+    """The cached metadata of one topic. `partitions` is indexed by partition number, and `metadata_index` is
+    the position in the metadata log of the newest response that described the topic.
+    """
 
     name: str
     topic_id: bytes

@@ -23,8 +23,8 @@ _STALL_CHECK_S = 10.0
 
 
 class Loader:
-    """Reads partitions of compacted topics and passes each batch to `apply`. Use it from one task, and close
-    it.
+    """Reads partitions of compacted topics and passes each batch to `apply`. A loader must be used by only
+    one task, and closed afterwards.
 
     A load is complete when it has reached each partition's high watermark, as confirmed by the current
     leader. Stopping at the last stable offset could miss acknowledged records that follow an open
@@ -78,8 +78,8 @@ class Loader:
         return ends
 
     async def read_to(self, ends: Mapping[TopicPartition, int]) -> None:
-        """Apply all committed records before the offsets in `ends`, which the caller has obtained from
-        `confirmed_ends`. Logs a warning if reading stalls.
+        """Apply the records before the offsets in `ends`, which usually come from `confirmed_ends`. Logs a
+        warning if an open transaction holds up the reading.
         """
         watching = start_task(self._warn_of_stalls(ends))
         try:
@@ -89,7 +89,8 @@ class Loader:
 
     async def follow(self, topic: str, on_caught_up: Callable[[], None]) -> None:
         """Keep applying the records of a topic, including those of partitions that are added to it.
-        `on_caught_up` is called now and then while no partition has unread records."""
+        `on_caught_up` is called every PARTITION_CHECK_S seconds while no partition has unread records.
+        """
         while True:
             reading = start_task(self._read(None))
             growing = start_task(self._wait_for_partitions(topic, on_caught_up))
@@ -118,7 +119,8 @@ class Loader:
             await self._client.clock.sleep(PARTITION_CHECK_S)
             try:
                 partitions = await self._consumer.partitions_for(topic)
-            except StreamkeepError:  # Reading needs no coordinator, and reports a deleted topic itself.
+            except StreamkeepError:
+                # Reading continues without a coordinator, and the reading task reports a deleted topic.
                 continue
             if len(partitions) > len(assigned):
                 return partitions
@@ -144,8 +146,8 @@ async def load(
     wait: bool = True,
     isolation: Isolation = "read_committed",
 ) -> dict[bytes, bytes]:
-    """Read a partition and return the latest value of each key that starts with `prefix`. See
-    `Loader.catch_up`.
+    """Read a partition and return the latest value of each key that starts with `prefix`, omitting deleted
+    keys. See `Loader.catch_up` for `wait` and for the errors.
     """
     rows: dict[bytes, bytes | None] = {}
 

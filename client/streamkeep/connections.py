@@ -14,7 +14,7 @@ from streamkeep_common.seams.network import Channel, Network
 
 
 class Purpose(Enum):
-    """What a connection is for."""
+    """The kind of traffic that a connection carries. Each kind has its own connection to a broker."""
 
     CONTROL = auto()
     PRODUCE = auto()

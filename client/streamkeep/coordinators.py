@@ -54,8 +54,9 @@ _LATER = (
     UnavailableError,
     TimedOutError,
 )
-"""Errors after which another coordinator, or the same one later, may succeed. They are listed in the order
-of preference for reporting one of several failures."""
+"""Errors after which another coordinator, or the same one later, may succeed. If the coordinators fail with
+different errors, the user is shown the one that comes first here.
+"""
 _NO_LISTENER = {"Connection refused": "connection refused", "Domain name not found": "no such host"}
 """The text to show users for each network error that means that no server is listening."""
 _SILENT = "before receiving SETTINGS"
@@ -133,7 +134,8 @@ class Coordinators:
 
         `check` may reject a response by raising. A response for which `is_fallback` is true is returned only
         if there is no better one. An error that every coordinator would return is raised immediately. On
-        timeout, raises NoQuorumError, UnavailableError or TimedOutError with the addresses.
+        timeout, the call raises an error that sums up the failed attempts and names the addresses, usually
+        NoQuorumError, UnavailableError or TimedOutError.
         """
 
         async def ask(address: str) -> R:

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from streamkeep.producer.producer import Producer
 
 TOPIC_SETTINGS = {"retention_ms": "-1", "timestamp_after_max_ms": "-1"}
-"""The settings of a dead-letter topic. Dead letters keep their original timestamps, so time-based retention
-would delete old ones immediately.
+"""The settings of a dead-letter topic. Dead letters keep their original timestamps, so the topic has no
+retention time, which would delete old ones immediately, and accepts timestamps in the future.
 """
 
 UNSENDABLE = (TypeError, ValueError, BatchTooLargeError)

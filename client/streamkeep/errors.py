@@ -1,5 +1,6 @@
-"""The errors that the SDK raises, one class for each error code. `.retriable` and `.advice` say what to
-do."""
+"""The errors that the SDK raises, one class for each error code. An error's `retriable` attribute says
+whether trying again may succeed, and its `advice` suggests what to do.
+"""
 
 from typing import TYPE_CHECKING
 

@@ -1,5 +1,6 @@
-"""Keeps the cluster view up to date. Refreshes run on demand, are shared by all waiters and are
-rate-limited."""
+"""Keeps the client's cached cluster metadata up to date. Refreshes run periodically and on demand. They are
+rate-limited, and concurrent callers share one refresh.
+"""
 
 from __future__ import annotations
 
@@ -97,8 +98,8 @@ class MetadataCache:
         self.closed = False
 
     def watch(self, listener: Callable[[], None]) -> None:
-        """Call `listener` after every metadata refresh, and whenever a broker's leader hint changes the
-        cached metadata.
+        """Call `listener` after every metadata response, whenever a broker's leader hint changes the cached
+        metadata, and when the cache is closed.
         """
         self._listeners.append(listener)
 

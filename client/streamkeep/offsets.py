@@ -66,11 +66,12 @@ async def list_offsets(
     isolation: Isolation = "read_uncommitted",
     skip_markers: bool = False,
 ) -> dict[TopicPartition, ListedOffset | StreamkeepError]:
-    """Return an offset or an error for each partition; see `ask_leaders`.
+    """Return the requested offset, or an error, for each partition. Retriable errors are retried for
+    `timeout_s`.
 
-    Except for "earliest", a broker answers only after it has confirmed that it is still the leader, so an
-    offset reflects every record that was acknowledged before the call. Raises ValueError for an invalid
-    `OffsetQuestion`.
+    Except for "earliest", an offset is returned only after the broker is confirmed to be still the leader, so
+    it reflects every record that was acknowledged before the call. With `skip_markers`, "latest" ignores
+    trailing transaction markers. Raises ValueError for an invalid `OffsetQuestion`.
     """
     questions = {each: _checked(question) for each, question in questions.items()}
     if skip_markers and isolation != "read_uncommitted":
@@ -112,7 +113,8 @@ async def _check_leadership(
     if not response.linearizable:  # An older broker does not confirm its own leadership.
         await _refresh_from_quorum(client, timeout_s)
     elif response.leadership_unconfirmed:
-        # Its followers have confirmed it. Only coordinators know of a forced election, so they get a moment.
+        # The broker's followers have confirmed its leadership, but only the coordinators would know of a
+        # forced election. Wait briefly for fresh metadata from them.
         await client.metadata.learn((item.topic_partition for item in asked), force=True)
     else:
         return
@@ -148,8 +150,9 @@ def _check_leaders_unchanged(client: Client, asked: list[Asked[OffsetQuestion]])
 async def delete_records(
     client: Client, before_offsets: Mapping[TopicPartition, int], *, timeout_s: float
 ) -> dict[TopicPartition, DeletedRecords | StreamkeepError]:
-    """Advance the log start offsets. Returns the new one or an error for each partition; see
-    `ask_leaders`."""
+    """Delete the records before the given offset in each partition, and return its new log start offset or an
+    error. Retriable errors are retried for `timeout_s`.
+    """
 
     async def ask(address: str, asked: list[Asked[int]], call_s: float) -> Sequence[DeletedRecords]:
         partitions = [
@@ -168,7 +171,7 @@ async def delete_records(
 async def describe_producers(
     client: Client, topic_partition: TopicPartition, *, timeout_s: float, open_transactions_only: bool = False
 ) -> DescribeProducersResponse | StreamkeepError:
-    """Return the producers of a partition, or an error; see `ask_leaders`."""
+    """Return the producers of a partition, or an error. Retriable errors are retried for `timeout_s`."""
 
     async def ask(
         address: str, asked: list[Asked[None]], call_s: float

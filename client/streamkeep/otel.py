@@ -39,7 +39,7 @@ from streamkeep.producer.interceptors import ProducerInterceptor
 from streamkeep.producer.record import ProducerRecord
 
 MAX_LINKS = 128
-"""OpenTelemetry's default limit on a span's links. It silently drops any more."""
+"""OpenTelemetry's default limit on the number of links in a span. It silently drops links beyond this."""
 
 _PROPAGATOR = TraceContextTextMapPropagator()
 
@@ -62,7 +62,9 @@ class TracingProducer(ProducerInterceptor):
         self._tracer = get_tracer("streamkeep", tracer_provider=tracer_provider)
 
     def on_send(self, record: ProducerRecord[Any, Any]) -> ProducerRecord[Any, Any]:
-        """Begin the span and put its context into the headers."""
+        """Start a span for the record, and return a copy of the record with the span's context in its
+        headers.
+        """
         span = self._tracer.start_span(
             f"send {record.topic}",
             kind=SpanKind.PRODUCER,
@@ -88,7 +90,7 @@ class TracingProducer(ProducerInterceptor):
         )
 
     def on_acknowledged(self, record: ProducerRecord[Any, Any], metadata: RecordMetadata) -> None:
-        """Add the record's partition and offset to the span, and end it."""
+        """Add the record's partition and offset to its span, and end the span."""
         span = _span_of(record)
         span.set_attribute("messaging.destination.partition.id", str(metadata.partition))
         if metadata.offset != UNKNOWN_OFFSET:
@@ -96,7 +98,7 @@ class TracingProducer(ProducerInterceptor):
         span.end()
 
     def on_failed(self, record: ProducerRecord[Any, Any], error: BaseException) -> None:
-        """Record the error on the span, and end it."""
+        """Add the error to the record's span, and end the span."""
         span = _span_of(record)
         span.set_attribute("error.type", type(error).__name__)
         span.record_exception(error)

@@ -42,11 +42,11 @@ immediate response.
 
 # Longer than the broker's own wait for transaction markers, and about the time to replace a hung broker.
 _TRANSACTION_CALL_S = 3.0
-"""The timeout of one call to the broker that coordinates a transaction or a group."""
+"""The timeout of one call that `Host` makes to the broker that coordinates a transaction or a group."""
 
 
 class Item(Protocol):
-    """A response, or a part of one, that has its own error field."""
+    """A protobuf response, or one entry of a response, that has its own `error` field."""
 
     @property
     def error(self) -> errors_pb2.Error: ...
@@ -59,8 +59,9 @@ Q = TypeVar("Q", bound=Message)
 M = TypeVar("M", bound=Message)
 
 Ask = Callable[[str, list[T], float], Awaitable[Sequence[R]]]
-"""Makes one call, given a broker's address, the items of the request and a timeout in seconds. Returns the
-results in the order of the items."""
+"""A function that makes one call to a broker, given the broker's address, the items of the request (such as
+partitions or groups) and a timeout in seconds. It returns the results in the order of the items.
+"""
 
 # --- the retry loop ---
 
@@ -161,8 +162,8 @@ class Asked(NamedTuple, Generic[T]):
 async def ask_leaders(
     client: Client, questions: Mapping[TopicPartition, T], ask: Ask[Asked[T], R], *, timeout_s: float
 ) -> dict[TopicPartition, R | StreamkeepError]:
-    """Call each partition's leader, and return a result or an error for each partition. Retries for
-    `timeout_s`, with fresh metadata.
+    """Call each partition's leader through `ask`, and return a result or an error for each partition.
+    `questions` holds each partition's argument. Retries use fresh metadata and end after `timeout_s`.
     """
     metadata = client.metadata
     asked: dict[TopicPartition, Asked[T]] = {}
@@ -214,14 +215,15 @@ def _refresh_for_retry(client: Client, topic_partition: TopicPartition, error: S
     return should_retry
 
 
-# --- the hosts of groups ---
+# --- the brokers that coordinate groups ---
 
 
 async def ask_hosts(
     client: Client, groups: Sequence[str], ask: Ask[str, R], *, timeout_s: float, existing_only: bool = False
 ) -> dict[str, R | StreamkeepError]:
-    """Call the broker that coordinates each group (its host), and return a result or an error for each group.
-    Retries for `timeout_s`, and looks up the hosts each time with `find_hosts`.
+    """Call the broker that coordinates each group through `ask`, and return a result or an error for each
+    group. Retriable errors are retried for `timeout_s`, and each attempt looks up the brokers with
+    `find_hosts`.
     """
 
     async def find(pending: list[str], left_s: float) -> dict[str, str | StreamkeepError]:
@@ -235,9 +237,9 @@ async def find_hosts(
 ) -> dict[str, str | StreamkeepError]:
     """Return the address of the broker that coordinates each group, or an error for that group.
 
-    If the cluster has never had a group, this call initializes group storage. With `existing_only`, it
-    returns UnknownGroupError for every group of such a cluster instead. Raises if the lookup request itself
-    fails.
+    If the cluster has never had a group, this call creates the internal topic that stores groups. With
+    `existing_only`, it returns UnknownGroupError for every group of such a cluster instead. Raises if the
+    lookup request itself fails.
     """
     found: dict[str, str | StreamkeepError] = {}
     for part in _split(list(groups)):
@@ -267,7 +269,7 @@ async def _look_up(client: Client, method: UnaryMethod[Q, M], request: Q, timeou
     )
 
 
-# --- the hosts that a transaction calls ---
+# --- calls to the broker that coordinates one transactional id or group ---
 
 
 class Host:
@@ -322,7 +324,7 @@ def transaction_host(client: Client, transactional_id: str, *, existing_only: bo
 
 
 def group_host(client: Client, group: str) -> Host:
-    """Return a handle for calling the broker that coordinates a group, where transactions send offsets."""
+    """Return a handle for calling the broker that coordinates a consumer group or a work queue."""
 
     async def find(timeout_s: float) -> str | StreamkeepError:
         return (await find_hosts(client, [group], timeout_s=timeout_s))[group]

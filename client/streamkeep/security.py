@@ -46,11 +46,15 @@ class ClientSecurity:
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str]) -> ClientSecurity:
-        """Read STREAMKEEP_CA_FILE and the other variables that `streamctl` reads. Raises ValueError."""
+        """Build the TLS options and credentials from the environment variables that `streamctl` reads, such
+        as STREAMKEEP_CA_FILE. Raises ValueError if they are invalid.
+        """
         return cls.from_options(options_in(environment))
 
     def options(self) -> dict[str, str]:
-        """Return the options for `from_options`, to pass to a child process. They may include a secret."""
+        """Return these settings in the form that `from_options` takes, for passing them to a child process.
+        The result may contain a password or a token.
+        """
         return {name: os.fspath(value) for name, value in self._options().items() if value}
 
     def _options(self) -> dict[str, str | os.PathLike[str] | None]:

@@ -1,5 +1,6 @@
-"""Validates and normalizes users' arguments, which may be numpy or enum values, or times in the wrong
-unit."""
+"""Validates and normalizes the numbers that users pass to the SDK. It converts integer types such as numpy's
+to `int`, and warns of timestamps that seem to be in seconds.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +36,9 @@ def partition_number(given: object) -> int:
 
 
 def offset_of(given: object) -> int:
-    """Return an offset or an offset sentinel as an int. Raises ValueError unless it is a 64-bit integer."""
+    """Return an offset as an int. Negative values are allowed, since some calls give them a special meaning.
+    Raises ValueError unless the offset is a 64-bit integer.
+    """
     offset = whole_number(given)
     if offset is None or offset not in _INT64:
         raise ValueError(f"an offset must be a whole number, not {given!r}")

@@ -1,1 +1,1 @@
-"""Administration: topics, settings, the cluster, offsets and log directories."""
+"""The admin client and its helpers, for managing topics, groups, transactions, access and the cluster."""

@@ -1,4 +1,6 @@
-"""The result type and argument checks for users and ACLs."""
+"""Helpers for the `Admin` methods that manage users and ACLs: argument checks and the result of
+`check_access`.
+"""
 
 from __future__ import annotations
 

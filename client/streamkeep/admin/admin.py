@@ -1,13 +1,13 @@
 """The admin client.
 
-Results are the protobuf messages defined in coordinator.proto, broker.proto, settings.proto and raft.proto.
-Methods for several items report an error for each item (`Outcomes`); methods for one item raise it.
+Most results are protobuf messages, such as those defined in coordinator.proto and broker.proto. Methods for
+several items report an error for each item (`Outcomes`); methods for one item raise it.
 
 If a response is lost because the active coordinator (Kafka's active controller) failed, the change is retried
 on the next one. Most changes are idempotent. The client chooses a new topic's id, so a retry recognizes its
 own topic. Topics are deleted by id, so a retry spares a new topic of the same name. Settings, partition
-counts, feature levels and leadership are set to absolute values. Removing a broker or a coordinator is the
-exception: if the first attempt succeeded, the retry reports the node as unknown.
+counts, feature levels and leadership are set to absolute values. Changes to the cluster's membership, such as
+removing a broker, are an exception: the retry can fail because the first attempt succeeded.
 """
 
 from __future__ import annotations
@@ -559,7 +559,7 @@ class Admin:
         return settings_by_name(topic.settings)
 
     async def describe_settings_of_topics(self, names: Iterable[str]) -> Outcomes[str, Settings]:
-        """Like `describe_topic_settings`, for several topics."""
+        """Return the settings, or an error, for each of these topics."""
         wanted = list(dict.fromkeys(names))
         outcomes: dict[str, Settings | StreamkeepError] = {}
         for start in range(0, len(wanted), TOPIC_SETTINGS_AT_A_TIME):
@@ -630,8 +630,8 @@ class Admin:
         isolation: Isolation = "read_uncommitted",
         skip_markers: bool = False,
     ) -> Outcomes[TopicPartition, ListedOffset]:
-        """Return the requested offset, or an error, for each partition. The offset is -1 if no record
-        matches.
+        """Return the requested offset, or an error, for each partition. `questions` maps each partition to
+        "earliest", "latest", "max_timestamp" or an `AtTime`. The offset is -1 if no record matches.
 
         With `isolation="read_committed"`, "latest" is the last stable offset instead of the high watermark.
         With `skip_markers`, "latest" is the offset after the last record, ignoring trailing transaction
@@ -733,7 +733,7 @@ class Admin:
 
     async def _list_groups(self) -> list[GroupListing]:
         cluster = await self.describe_cluster()
-        if cluster.feature_level < GROUPS_FEATURE_LEVEL:  # Its brokers may not know the request.
+        if cluster.feature_level < GROUPS_FEATURE_LEVEL:  # Older brokers may not support ListGroups.
             return []
         brokers = [each.address for each in cluster.brokers if not each.fenced]
         found = await asyncio.gather(*map(self._groups_of, brokers))
@@ -881,8 +881,8 @@ class Admin:
         return 0 if end is None else await queues.alter_queue(self._client, request)
 
     async def discard_dead_letters(self, queue: str, *, until: int | None = None) -> int:
-        """Mark the queue's dead letters as handled, without redelivering or deleting them. If `until` is
-        given, only those below that offset of the dead-letter topic are marked.
+        """Mark the queue's dead letters as handled, without redelivering or deleting them, and return their
+        number. If `until` is given, only those below that offset of the dead-letter topic are marked.
 
         Raises GroupNotEmptyError if workers have not yet taken all dead letters of an earlier
         `redrive_queue`.
@@ -895,7 +895,7 @@ class Admin:
         """Delete a queue's state, but keep its topic and its dead-letter topic. Raises UnknownGroupError, or
         GroupNotEmptyError if it has workers.
         """
-        await self.describe_queue(queue)  # It must not be a consumer group.
+        await self.describe_queue(queue)  # Raises if the name belongs to a consumer group.
         if isinstance(outcome := (await self.delete_groups([queue]))[queue], StreamkeepError):
             raise outcome
 
@@ -979,7 +979,8 @@ class Admin:
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> Report:
-        """Make this cluster's mirrors of a link (default: all) writable after the loss of the link's source.
+        """Make the topics that `link` mirrors into this cluster writable, after the link's source cluster is
+        lost. `topics` defaults to all mirrored topics.
 
         Transactions and group offsets are rolled back to the latest restore point, a set of offsets that
         splits no transaction. The committed records that this removes are saved in `<topic>.diverged`.
@@ -1028,8 +1029,11 @@ class Admin:
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> DrillReport:
-        """Compare this cluster's mirrors (default: all) with the source of a running link, and return the
-        findings. Unless `dry_run` is set, also rehearse a failover and a failback with a scratch topic."""
+        """Run a disaster recovery drill for a running mirror link, and return the findings.
+
+        The drill compares this cluster's mirror topics (default: all) with their sources. Unless `dry_run` is
+        set, it also rehearses a failover and a failback with a scratch topic.
+        """
         from streamkeep.mirror.operations.drill import drill
 
         async with self._source_of(link) as source:
@@ -1075,8 +1079,11 @@ class Admin:
     async def list_open_transactions(
         self, topic_partitions: Iterable[tuple[str, int]]
     ) -> list[OpenTransaction]:
-        """List the open transactions in these partitions, including hanging ones. A transaction that begins
-        or ends during the call is left out, and so are those in mirror topics, which belong to the source.
+        """List the open transactions in these partitions, including hanging ones, which no transaction
+        coordinator will ever end.
+
+        Transactions that begin or end during the call are left out. So are those in mirror topics, because
+        they belong to the source cluster.
         """
         before = await self._open_in(topic_partitions_of(topic_partitions))
         described = await self._describe(sorted({each.topic_partition.topic for each in before}))
@@ -1086,7 +1093,8 @@ class Admin:
             return []
         listing = await self._list_with_retries()
         known, unlisted = expected_markers(listing.transactions), "" if listing.is_filtered else None
-        # A transaction that was open before and after its host was asked cannot just have ended or begun.
+        # Keep only the transactions that were open both before and after the listing. One that began or
+        # ended in between could be missing from the listing and be mistaken for a hanging one.
         after = set(await self._open_in(sorted({each.topic_partition for each in before})))
         return [
             each._replace(
@@ -1177,7 +1185,8 @@ class Admin:
         listing = await self._hosted_by_all(
             {address: set(each.partitions) for address, each in led if each.partitions}
         )
-        # A hosted topic that the caller cannot see reveals ACLs, which an older broker does not report.
+        # If brokers lead partitions of the topic although it was reported as unknown, then ACLs hide it and
+        # may also hide transactions. An older broker does not report that it filtered its list.
         return listing._replace(is_filtered=bool(hosted))
 
     async def _hosted_by_all(self, led: dict[str, set[int]]) -> TransactionListing:
@@ -1676,21 +1685,22 @@ class Admin:
     # --- ACLs ---
 
     async def add_acls(self, acls: Iterable[Acl], *, validate_only: bool = False) -> list[Acl]:
-        """Add up to 1,000 rules atomically, and return those that are new. They take effect within a
-        second. Raises ValueError for a malformed rule, and logs a warning for a likely mistake."""
+        """Add up to 1,000 ACL rules atomically, and return those that are new. They take effect within a
+        second. Raises ValueError for a malformed rule, and logs a warning for a likely mistake.
+        """
         request = AlterAclsRequest(add=acl_records(acls), validate_only=validate_only)
         response = await self._ask(Target.ACTIVE, methods.ALTER_ACLS, request)
         log_warnings(response.warnings)
         return [acl_from_record(each) for each in response.added]
 
     async def remove_acls(self, acls: Iterable[Acl], *, validate_only: bool = False) -> list[Acl]:
-        """Remove exactly these rules, and return those that existed."""
+        """Remove the ACL rules that equal the given ones, and return those that existed."""
         request = AlterAclsRequest(remove=acl_records(acls), validate_only=validate_only)
         response = await self._ask(Target.ACTIVE, methods.ALTER_ACLS, request)
         return [acl_from_record(each) for each in response.removed]
 
     async def list_acls(self) -> list[Acl]:
-        """Return all rules, sorted by principal."""
+        """Return all ACL rules, sorted by principal."""
         acls: list[Acl] = []
         while True:
             request = ListAclsRequest(after=acl_to_record(acls[-1]) if acls else None)
@@ -1734,7 +1744,9 @@ class Admin:
         limits: Iterable[str] | None = None,
         validate_only: bool = False,
     ) -> Quota:
-        """Remove the named limits (default: all), and return the remaining quota."""
+        """Remove the named `limits` (default: all) from the quota of a principal or client id, and return
+        what remains of the quota.
+        """
         names = set(QUOTA_LIMITS if limits is None else limits)
         if not names <= set(QUOTA_LIMITS):
             raise ValueError(f"limits takes a list of names from {', '.join(QUOTA_LIMITS)}, not {limits!r}")

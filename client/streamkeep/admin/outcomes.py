@@ -83,7 +83,7 @@ P = TypeVar("P", bound=PartitionItem)
 
 
 def by_partition(messages: Iterable[P]) -> Answers[TopicPartition, P]:
-    """Key the messages by the partitions that they name."""
+    """Wrap per-partition responses in an `Answers` list, whose `outcomes` are keyed by partition."""
     return Answers((TopicPartition(each.topic, each.partition), each) for each in messages)
 
 
@@ -94,10 +94,11 @@ async def in_portions(
     *,
     at_a_time: int,
 ) -> list[M]:
-    """Send the items in consecutive requests of up to `at_a_time`, or one request if there are no items.
+    """Send `items` through `change` in consecutive requests of up to `at_a_time` items, and return the
+    outcomes. If there are no items, one empty request is sent.
 
-    If the first request fails, its error is raised. If a later one fails, the error becomes the outcome of
-    all remaining items, so that the caller still learns what was changed.
+    If the first request fails, its error is raised. If a later one fails, `refused` builds an outcome with
+    that error for each remaining item, so that the caller still learns what was changed.
     """
     outcomes: list[M] = []
     for start in range(0, max(1, len(items)), at_a_time):

@@ -52,9 +52,9 @@ ReplicaAnswer: TypeAlias = Digest | StreamkeepError
 class VerifiedPartition:
     """The result of comparing the in-sync replicas of one partition.
 
-    The range runs from their highest log start offset (`from_offset`) to their lowest high watermark
-    (`to_offset`). `replicas` holds each broker's digest or error; a replica that is out of sync gets an
-    error. `seen_wrong` lists the brokers whose replica was damaged or differed in an earlier check (a
+    The compared offsets run from the replicas' highest log start offset (`from_offset`) to their lowest high
+    watermark (`to_offset`). `replicas` holds each broker's digest or error; a replica that is out of sync
+    gets an error. `seen_wrong` lists the brokers whose replica was damaged or differed in an earlier check (a
     partition is checked again while its replicas disagree).
     """
 
@@ -67,7 +67,7 @@ class VerifiedPartition:
 
     @property
     def identical(self) -> bool:
-        """Whether all replicas responded and hold the same bytes."""
+        """Whether all replicas responded and have the same checksum."""
         return not self.differing and not self.unanswered
 
     @property
@@ -144,7 +144,7 @@ class Comparison:
 
     async def of(self, topic: TopicInfo, partition: PartitionInfo) -> VerifiedPartition:
         key = topic.topic_id, partition.partition
-        in_sync = partition.isr or partition.replicas  # without a leader all are compared as they are
+        in_sync = partition.isr or partition.replicas  # if the ISR is empty, compare all replicas
         present = [held[key] for broker, held in self._held.items() if key in held and broker in in_sync]
         from_offset = max((each.log_start_offset for each in present), default=0)
         to_offset = max(from_offset, min((each.high_watermark for each in present), default=0))

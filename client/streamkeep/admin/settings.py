@@ -25,8 +25,8 @@ SettingsArgument = Mapping[str, str | int]
 for `on` and `off`."""
 
 TOPIC_SETTINGS_AT_A_TIME = 500
-"""The most topics whose settings are requested at once. Each topic's settings take a few kilobytes, and the
-response must fit into one message.
+"""The most topics whose settings are fetched in one request. Each topic's settings take a few kilobytes, and
+the response must fit into one message.
 """
 
 _SOURCES = {
@@ -39,7 +39,9 @@ _SOURCES = {
 
 
 def source_name(setting: DescribedSetting) -> str:
-    """Return the source of a value: "default", "topic", "file", "environment", "flag" or "unknown"."""
+    """Return where a setting's value comes from: "default", "topic", "file", "environment", "flag" or
+    "unknown".
+    """
     return _SOURCES.get(setting.source, "unknown")
 
 

@@ -25,8 +25,8 @@ class OpenTransaction(NamedTuple):
     first_offset: int
     start_time_ms: int
     transactional_id: str | None = None
-    """The transactional id. None means that the transaction is hanging: no coordinator will ever end it. An
-    empty string means that the caller lacks the permissions to find out.
+    """The transactional id. None means that the transaction is hanging: no transaction coordinator will ever
+    end it. An empty string means that the caller lacks the permissions to find out whether it has an id.
     """
 
 

@@ -26,10 +26,11 @@ returns an empty list once the state is reached.
 
 
 async def until_clear(poll: Poll, *, wanted: str, timeout_s: float, clock: Clock, rng: random.Random) -> None:
-    """Call `poll` until it reports no obstacles, which are the reasons why the wanted state is not reached.
-    On timeout, raises TimedOutError with the last obstacles.
+    """Call `poll` until it returns no reasons to keep waiting. A retriable error from `poll` counts as such a
+    reason, and any other error is raised.
 
-    A retriable error counts as an obstacle. Any other error is raised.
+    On timeout, raises TimedOutError. Its message starts with `wanted`, such as "not all topics were deleted",
+    and lists the last reasons.
     """
     obstacles = ["no coordinator has answered yet"]
     backoff = Backoff(PACE, rng)
@@ -59,10 +60,11 @@ async def _poll_once(poll: Poll) -> list[str]:
 
 
 def topic_since(topic: TopicView | StreamkeepError, metadata_index: int) -> TopicView | None:
-    """Return the looked-up `topic` if it is at least as recent as `metadata_index`, or else None.
+    """Return the result of a topic lookup if its metadata is at least as recent as `metadata_index`, a
+    position in the metadata log. Returns None if the caller should refresh the metadata and look again.
 
-    If `topic` is an error, it is raised. As an exception, UnknownTopicError gives None when `metadata_index`
-    is not 0, because the topic may be new.
+    If `topic` is an error, it is raised. However, UnknownTopicError gives None when `metadata_index` is not
+    0, because the topic may be new.
     """
     if isinstance(topic, TopicView):
         return topic if topic.metadata_index >= metadata_index else None

@@ -51,14 +51,14 @@ class Consumer(Handle, Generic[K, V]):
     """Reads topics as a member of a consumer group, or reads manually assigned partitions.
 
     The options and errors are those of `streamkeep.Consumer`. Serializers and interceptors run on the SDK's
-    thread, one batch at a time, so they must not use this package.
+    background thread, one batch at a time, so they must not call `streamkeep.blocking`.
 
     Iterate with `for record in consumer`, or faster with `for batch in consumer.batches()`; each continues
     where the other stopped. Ctrl-C interrupts a wait immediately, and no record is skipped when you iterate
-    again. Use it with `with`, or call `close`.
+    again. Use the consumer in a `with` statement, or call `close`.
 
-    Threads may read in turn; a read that overlaps another thread's raises RuntimeError. Any thread may call
-    `metrics`, `position`, `lag` and `close` at any time.
+    Several threads may read, but only one at a time: a read that overlaps another thread's raises
+    RuntimeError. Any thread may call `metrics`, `position`, `lag` and `close` at any time.
     """
 
     @overload
@@ -157,8 +157,9 @@ class Consumer(Handle, Generic[K, V]):
         on_revoked: Hook | None = None,
         on_lost: Hook | None = None,
     ) -> None:
-        """Like `streamkeep.Consumer.subscribe`. The hooks are plain functions that run on the iterating
-        thread, and they may use this consumer."""
+        """Subscribe to topics and join the group, like `streamkeep.Consumer.subscribe`. The rebalance hooks
+        are plain functions that run on the iterating thread, and they may use this consumer.
+        """
         self._cross(
             partial(
                 self.member.subscribe,
@@ -218,7 +219,7 @@ class Consumer(Handle, Generic[K, V]):
         self._cross(self.member.assign, topic_partitions, start=start)
 
     def assignment(self) -> list[TopicPartition]:
-        """Return the assigned partitions, in the order in which they were given."""
+        """Return the partitions that are assigned to this consumer, in assignment order."""
         return self.member.assignment()
 
     def seek(self, topic_partition: tuple[str, int], start: Start) -> None:
@@ -334,9 +335,9 @@ class Consumer(Handle, Generic[K, V]):
                 while (record := next(self._handoff.records, None)) is not None:
                     yield record
                     if self._handoff.must_poll():
-                        break  # the next arrival puts the rest back
+                        break  # waiting for the next batch puts the unread records back
 
-    # --- steps of reading, each under the guard ---
+    # --- the steps of a read, which run under `ReadGuard` ---
 
     def _refill(self) -> bool:
         """Wait until the calling thread has records to iterate over. Returns False if none arrive within
@@ -357,7 +358,7 @@ class Consumer(Handle, Generic[K, V]):
         return has_arrived
 
     def _next_batch(self) -> list[ConsumedBatch[K, V]]:
-        # The rest of the current batch comes before the batches that have arrived behind them.
+        # The unread records of the current batch must be returned before the batches that arrived later.
         if length_hint(self._handoff.records) or self._handoff.must_poll():
             self._settle()
         return [self._handoff.pick()] if self._wait() else []

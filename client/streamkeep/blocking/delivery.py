@@ -13,7 +13,7 @@ from streamkeep_common.errors import StreamkeepError
 
 
 class Delivery:
-    """A record that is being delivered. `result` waits for its `RecordMetadata`.
+    """The outcome of one sent record. `result` waits for its `RecordMetadata` or raises its error.
 
     The record is delivered whether or not you wait for it, and abandoning a wait does not cancel it.
     """

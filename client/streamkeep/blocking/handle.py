@@ -1,4 +1,4 @@
-"""The base of the blocking classes: a handle to an asyncio SDK object that lives on the event loop."""
+"""The base class of the blocking clients, which wrap asyncio clients on the background event loop."""
 
 from __future__ import annotations
 

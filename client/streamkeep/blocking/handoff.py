@@ -137,8 +137,8 @@ class Handoff(Cursor):
             self.member.stop_processing(loop, has_failed=has_failed)
 
     async def begin_to_leave(self) -> None:
-        """Start leaving the group. If a rebalance hook must run, leave a request for the application's thread
-        to run it.
+        """Start leaving the group. If a rebalance hook must run, store its assignment change in `notice` for
+        the application's thread.
         """
         if self.member.group is not None:
             self.notice = self.member.next_final_notice()

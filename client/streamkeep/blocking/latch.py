@@ -13,8 +13,9 @@ would otherwise go unnoticed.
 class Latch:
     """A one-time signal that one thread can wait for.
 
-    `threading.Event` and `concurrent.futures` use `threading.Condition`, which may keep its lock forever if
-    Ctrl-C interrupts it. That would also block the thread that tries to wake the waiter.
+    It is used instead of `threading.Event` and `concurrent.futures`, because they use `threading.Condition`,
+    which may keep its lock forever if Ctrl-C interrupts it. That would also block the thread that tries to
+    wake the waiter.
     """
 
     def __init__(self) -> None:
@@ -22,7 +23,7 @@ class Latch:
         self._lock.acquire()
 
     def open(self) -> None:
-        """Open the latch. Any thread may call this."""
+        """Wake the waiting thread. Any thread may call this, but only once for each latch."""
         self._lock.release()
 
     def wait(self, timeout_s: float = float("inf")) -> bool:

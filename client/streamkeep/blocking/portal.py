@@ -73,7 +73,9 @@ class Portal:
         self._guards: dict[int, weakref.ref[threading.Condition]] = {}
 
     def call(self, work: Callable[[], Coroutine[Any, Any, T]], *, timeout_ms: int | None = None) -> T:
-        """Run a coroutine on the loop and return its result; see `call_on`."""
+        """Run a coroutine function on the background event loop, wait for it and return its result. If the
+        wait times out (TimeoutError) or is interrupted, the coroutine is cancelled.
+        """
         self.check_holds_no_lock()
         return call_on(self._running(), work, float("inf") if timeout_ms is None else timeout_ms / 1_000)
 
@@ -83,7 +85,7 @@ class Portal:
 
     def check_may_wait(self) -> None:
         """Raise RuntimeError if called on the event loop's own thread, where a blocking call would deadlock.
-        Interceptors and serializers run on that thread.
+        A consumer's serializers and most interceptor methods run on that thread.
         """
         if self._thread is threading.current_thread():
             raise RuntimeError(_ITSELF)

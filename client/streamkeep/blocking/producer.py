@@ -66,14 +66,14 @@ _STAGED_BYTES.
 class Producer(Handle, Generic[K, V]):
     """Writes each record exactly once, and in the order sent within each partition.
 
-    The options and errors are those of `streamkeep.Producer`. In addition to `buffer_bytes`, up to 2 MiB of
-    records may be queued for the SDK's thread, and another 2 MiB may be in transfer to it. Serializers and an
-    interceptor's `on_send` run in the sending thread. The other interceptor methods run on the SDK's thread,
-    where any blocking call of this package raises RuntimeError.
+    The options and errors are those of `streamkeep.Producer`. In addition to `buffer_bytes`, up to 1 MiB of
+    records (or one larger record) may be queued for the SDK's background thread, and as much again may be in
+    transfer to it. Serializers and an interceptor's `on_send` run in the sending thread. The other
+    interceptor methods run on the SDK's thread, where any blocking call of this package raises RuntimeError.
 
-    The producer is thread-safe and preserves each thread's order. Use it with `start` and `close`, or with
-    `with`, which delivers the buffered records on exit (for at most a second after Ctrl-C). Ctrl-C interrupts
-    any wait immediately; records that were already sent are still delivered.
+    The producer is thread-safe and preserves each thread's order. Call `start` and `close`, or use a `with`
+    statement, which delivers the buffered records on exit (for at most a second after Ctrl-C). Ctrl-C
+    interrupts any wait immediately; records that `send` has accepted are still delivered.
     """
 
     @overload
@@ -187,10 +187,11 @@ class Producer(Handle, Generic[K, V]):
         """Buffer one record and return its `Delivery`, whose `result` waits for the acknowledgement.
 
         This blocks only for room in the buffer and, on first use of a topic, for its metadata. If Ctrl-C
-        interrupts that wait, the record was not buffered. Once `send` returns, it will be delivered.
+        interrupts that wait, the record was not buffered. Once `send` has returned, Ctrl-C does not withdraw
+        the record.
 
         Without `partition`, the key's bytes select the partition (see `partitioner`). Records without a key
-        fill a batch for each partition in turn. A `value` of None is a tombstone. `timestamp_ms` is in ms
+        fill a batch for one partition at a time. A `value` of None is a tombstone. `timestamp_ms` is in ms
         since 1970-01-01 UTC, and defaults to the time when the SDK's thread takes the record, a few ms later.
 
         Raises UnknownTopicError, InvalidTopicNameError, UnknownPartitionError, BatchTooLargeError or
@@ -257,7 +258,7 @@ class Producer(Handle, Generic[K, V]):
         timestamps_ms: Sequence[int] | int | None = None,
         partition: int | None = None,
     ) -> Deliveries:
-        """Buffer many records, given as columns. This is the fastest way to produce.
+        """Buffer many records, given as parallel lists (columns). This is the fastest way to produce.
 
         `keys`, `headers` and `timestamps_ms` have one item for each record; a single timestamp applies to
         all. Otherwise it behaves like `send`. Do not modify the columns until it returns. The columns may be
@@ -306,8 +307,9 @@ class Producer(Handle, Generic[K, V]):
     def begin_transaction(
         self, consumer: Consumer[Any, Any] | TransactionJobs | None = None
     ) -> Transaction[K, V]:
-        """Like `streamkeep.Producer.begin_transaction`. Records sent by any thread belong to the
-        transaction until it ends. End it in the thread that reads the consumer."""
+        """Begin a transaction, like `streamkeep.Producer.begin_transaction`. Records sent by any thread
+        belong to the transaction until it ends. Commit or abort it in the thread that reads from `consumer`.
+        """
         self._check_started()
         reader, previous = input_of(consumer), self._pump.transaction
         try:
@@ -339,8 +341,9 @@ class Producer(Handle, Generic[K, V]):
         return replace(figures, buffer_used_bytes=figures.buffer_used_bytes + self._staging.used_bytes)
 
     def buffer_has_room(self) -> bool:
-        """Whether a record of ordinary size can be buffered now, without `send` waiting for space or
-        `send_nowait` raising."""
+        """Return whether a record of up to 64 KiB (less if the buffer is small) can be buffered now, without
+        `send` waiting for space or `send_nowait` raising BufferFullError.
+        """
         return self._staging.has_room()
 
     # --- internals ---
@@ -415,7 +418,7 @@ class Producer(Handle, Generic[K, V]):
             self._check_started()
             raise BufferFullError(
                 f"the partitions of topic '{topic}' are not known yet, so the record cannot be buffered "
-                "without waiting; try again"
+                "without waiting; call partitions_for() for the topic first"
             )
         return self.partitions_for(topic)
 
@@ -450,7 +453,9 @@ class Transaction(Generic[K, V]):
         timestamp_ms: int | None = None,
         partition: int | None = None,
     ) -> Delivery:
-        """Like `Producer.send`. You need not wait for the delivery: if it fails, so does the commit."""
+        """Buffer one record in this transaction, like `Producer.send`. There is no need to wait for the
+        delivery: if it fails, so does the commit.
+        """
         self._state.check_open()
         return self._producer.send(
             topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
@@ -466,7 +471,9 @@ class Transaction(Generic[K, V]):
         timestamp_ms: int | None = None,
         partition: int | None = None,
     ) -> RecordMetadata:
-        """Like `Producer.send_and_wait`. The record gets its offset, but takes effect only on commit."""
+        """Send one record in this transaction and wait until it is acknowledged, like
+        `Producer.send_and_wait`. The record gets its offset, but takes effect only on commit.
+        """
         delivery = self.send(
             topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
         )
@@ -482,7 +489,7 @@ class Transaction(Generic[K, V]):
         timestamp_ms: int | None = None,
         partition: int | None = None,
     ) -> Delivery:
-        """Like `Producer.send_nowait`."""
+        """Buffer one record in this transaction without waiting, like `Producer.send_nowait`."""
         self._state.check_open()
         return self._producer.send_nowait(
             topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
@@ -498,7 +505,7 @@ class Transaction(Generic[K, V]):
         timestamps_ms: Sequence[int] | int | None = None,
         partition: int | None = None,
     ) -> Deliveries:
-        """Like `Producer.send_many`."""
+        """Buffer many records in this transaction, like `Producer.send_many`."""
         self._state.check_open()
         return self._producer.send_many(
             topic, values, keys=keys, headers=headers, timestamps_ms=timestamps_ms, partition=partition
@@ -509,16 +516,19 @@ class Transaction(Generic[K, V]):
         consumer: Consumer[Any, Any],
         offsets: Mapping[AnyTopicPartition, int | CommittedOffset] | None = None,
     ) -> None:
-        """Like `streamkeep.Transaction.commit_offsets`."""
+        """Add the consumer's offsets, by default its current positions, to this transaction. See
+        `streamkeep.Transaction.commit_offsets`.
+        """
         given = None if offsets is None else committed_offsets_of(offsets)
         consumer._end_wait()
         self._producer._run(lambda: self._state.offsets_of(consumer.member).add(given))
 
     def commit(self) -> None:
-        """Like `streamkeep.Transaction.commit`. If Ctrl-C interrupts it, call it again to learn the
-        outcome."""
+        """Deliver the buffered records, then commit, like `streamkeep.Transaction.commit`. If Ctrl-C
+        interrupts the call, call it again to learn the outcome.
+        """
         self._producer._call(self._producer._pump.end_transaction, self._state, self._state.commit)
 
     def abort(self) -> None:
-        """Like `streamkeep.Transaction.abort`."""
+        """Discard the transaction's records and offsets, like `streamkeep.Transaction.abort`."""
         self._producer._call(self._producer._pump.end_transaction, self._state, self._state.abort, drop=True)

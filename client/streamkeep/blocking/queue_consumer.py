@@ -24,7 +24,9 @@ from streamkeep_common.seams.network import Network
 
 
 class Job(BaseJob[K, V]):
-    """Like `streamkeep.Job`. Any thread may acknowledge, retry, reject or release it."""
+    """One record that a work queue has handed to this worker, like `streamkeep.Job`. Any thread may
+    acknowledge, retry, reject or release it.
+    """
 
     __slots__ = ()
 
@@ -49,7 +51,7 @@ class Job(BaseJob[K, V]):
 
 
 class Jobs(BaseJobs[Job[K, V]]):
-    """Like `streamkeep.Jobs`."""
+    """The jobs that one call of `QueueConsumer.take` has returned, like `streamkeep.Jobs`."""
 
     def ack(self) -> None:
         """Acknowledge every job that has no outcome yet; see `Job.ack`."""
@@ -69,8 +71,11 @@ class Jobs(BaseJobs[Job[K, V]]):
 
 
 class QueueConsumer(Handle, Generic[K, V]):
-    """A worker of a queue, with the arguments of `streamkeep.QueueConsumer`. Use it with `with`, or call
-    `close`. Heartbeats are sent in the background, so a job may take any time."""
+    """A worker that takes jobs from a work queue. The arguments are those of `streamkeep.QueueConsumer`.
+
+    Use it in a `with` statement, or call `close`. Heartbeats are sent in the background, so a job may take
+    any time unless `max_processing_ms` is set.
+    """
 
     def __init__(
         self,
@@ -137,8 +142,9 @@ class QueueConsumer(Handle, Generic[K, V]):
             self._call(self._on_loop._run, handler, concurrency)
 
     def take(self, max_jobs: int = 500, *, timeout_ms: int | None = None) -> Jobs[K, V]:
-        """Wait for at least one job, and return up to `max_jobs`. The result is empty after `timeout_ms`, and
-        once `stop` has been called."""
+        """Wait for at least one job, and return up to `max_jobs`. The result is empty if no job arrives
+        within `timeout_ms`, or if `stop` has been called.
+        """
         return Jobs(self._on_loop._member, self._call(self._on_loop._take, max_jobs, timeout_ms))
 
     def stop(self) -> None:
@@ -146,7 +152,7 @@ class QueueConsumer(Handle, Generic[K, V]):
         PORTAL.post(self._on_loop.stop)
 
     def close(self) -> None:
-        """Stop, wait for `run` to end, store the outcomes of the last jobs and leave the queue."""
+        """Stop taking jobs, wait for `run` to end, store the last outcomes and leave the queue."""
         self._leave(self._on_loop.close)
 
 

@@ -160,7 +160,7 @@ class StagedRows(StagedRecords):
         Records without an explicit partition are sent together only if all of them have a key or none has. A
         mixture could be reordered within a partition.
         """
-        if not rows:  # Ctrl-C struck just before the first was added
+        if not rows:  # Ctrl-C arrived just before the first record was added
             return ()
         values, keys, headers, timestamps_ms, partitions = zip(*rows, strict=True)
         count, partition = len(rows), partitions[0]

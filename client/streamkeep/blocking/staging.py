@@ -1,7 +1,8 @@
-"""The queue of records between sending threads and the event loop. Threads block here when it is full.
+"""The queue through which a blocking producer's threads pass records to the background event loop.
 
-Threads append records, and the event loop takes all of them at once. Only the first record after an idle
-period wakes the loop, which then polls the queue until it finds it empty (see `Pump`).
+Threads append records, and block while the queue is full. The event loop takes all of the records at once.
+Only the first record after an idle period wakes the loop, which then polls the queue until it finds it empty
+(see `Pump`).
 """
 
 from __future__ import annotations
@@ -113,9 +114,11 @@ class Staging:
     def add(
         self, topic: str, row: Row, size: int, *, waits: bool, passage: Passage | None = None
     ) -> Delivery:
-        """Add a record of `size` bytes. When full, wait for room if `waits`, or else raise BufferFullError.
+        """Queue a record of `size` bytes. If the queue is full, wait for room if `waits`, or else raise
+        BufferFullError.
 
-        Raises ClosedError after `close`, and RuntimeError if waiting would deadlock.
+        Raises ClosedError after `close`, InvalidTransactionStateError if a transactional producer has no open
+        transaction, and RuntimeError if waiting would deadlock.
         """
         pauses = self._pauses
         while True:
@@ -157,7 +160,7 @@ class Staging:
         return self._enqueue(StagedRecords("", self.wanted))
 
     def has_room(self) -> bool:
-        """Return whether a record of ordinary size fits."""
+        """Return whether a record of 64 KiB fits or, if the queue's limit is lower, whether it is empty."""
         return self._staged_bytes + min(_ORDINARY_BYTES, self._limit_bytes) <= self._limit_bytes
 
     def _append(self, topic: str, row: Row) -> tuple[StagedRecords, int]:
@@ -200,7 +203,7 @@ class Staging:
             self._is_asleep = False
 
     def check_open(self) -> None:
-        """Raise RuntimeError if the loop is gone, or ClosedError after `close`."""
+        """Raise ClosedError after `close`, or RuntimeError if the background event loop no longer exists."""
         if PORTAL.lost:
             raise RuntimeError(PORTAL.lost)
         if self._closed:

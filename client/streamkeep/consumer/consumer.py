@@ -104,18 +104,21 @@ class Consumer(Generic[K, V]):
                         the broker setting `group_session_timeout_ms`).
     instance_id         a static member id, unique per process and stable across restarts. A restarted member
                         gets its partitions back, and no others move. Default: none.
-    client_id           the name that operators see (default: the name of the program).
+    client_id           identifies the member to operators (default: the name of the program). If it is given,
+                        client quotas use it too.
     assignor            how partitions are assigned: "sticky" (default), "range" or "round-robin".
 
     `tls` and `credentials` connect to a secured cluster, as with `Client`.
 
-    Only replicated records are read. Both checksums of a batch are verified before any record is returned.
+    Only records below the high watermark are read. A batch's checksums are verified before any of its records
+    is returned.
 
     Iterate with `async for record in consumer`, or faster with `async for batch in consumer.batches()`; each
-    continues where the other stopped. An error in one partition is raised whenever that partition is next in
-    turn, until you `seek`; the other partitions can be read in between. The exception is RecordDecodeError,
-    for a key or value that its serializer cannot decode. It is raised once, after the preceding records have
-    been returned, and iterating again continues after the undecodable record.
+    continues where the other stopped. Partitions are read in rotation. An error in one partition is raised
+    each time that partition comes up, until you `seek`; the other partitions can be read in between. The
+    exception is RecordDecodeError, for a key or value that its serializer cannot decode. It is raised once,
+    after the preceding records have been returned, and iterating again continues after the undecodable
+    record.
 
     Use a consumer from one task only. Use it with `async with`, or call `close`.
     """

@@ -31,7 +31,7 @@ class Cursor:
         self._put_back = put_back
 
     def begin_read(self) -> None:
-        """Mark everything that the program has received as processed, because it asks for more."""
+        """Mark every record that the program has received as processed, because it is asking for more."""
         self.in_progress.clear()
         self.undecodable = None
 

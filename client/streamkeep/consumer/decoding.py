@@ -1,6 +1,8 @@
 """Decodes the keys and values of a batch into the application's types.
 
-Pure. It reports which record cannot be decoded, and leaves positions to the caller.
+If a record cannot be decoded, the decoder reports which one, and the caller decides how to move the
+consumer's position. This module performs no I/O. Serializers that use a schema registry make their own
+requests to it.
 """
 
 from __future__ import annotations

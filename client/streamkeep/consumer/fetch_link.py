@@ -60,7 +60,9 @@ class FetchEvents(Protocol):
         ...
 
     def on_refused(self, reader: PartitionReader, error: StreamkeepError) -> None:
-        """Called when the fetch stream has failed with an error that cannot be retried."""
+        """Called for each partition's reader when the fetch stream has failed with an error that cannot be
+        retried.
+        """
         ...
 
     def on_throttled(self, throttled_ms: int) -> None:
@@ -68,8 +70,9 @@ class FetchEvents(Protocol):
         ...
 
     def on_stream_error(self, address: str) -> None:
-        """Called when the fetch stream to `address` has failed. The broker may no longer lead its partitions,
-        so the metadata should be refreshed.
+        """Called when the fetch stream to `address` has failed, is closing or has gone silent, or when the
+        broker cannot confirm that it is still a leader. The broker may no longer lead its partitions, so the
+        metadata should be refreshed.
         """
         ...
 

@@ -44,7 +44,7 @@ _RETRY = RetryPolicy(first_wait_ms=20, max_wait_ms=500)
 """The backoff for one partition after a broker has rejected its fetch."""
 
 _LEADERLESS_S = 2.0
-"""A partition without a leader is logged after this long. An election normally takes less."""
+"""A warning is logged once a partition has had no leader for this long. An election normally takes less."""
 
 _MAX_CORRUPT_FETCHES = 10
 """How many consecutive fetches may return corrupt data before the error is raised (about three seconds)."""
@@ -79,8 +79,9 @@ class Fetcher:
         self._leaderless_since_s: float | None = None
         self._has_warned = False
         self.moves = 0
-        """The number of times that a position has changed for a reason other than reading: an assignment, a
-        seek, an offset reset or a skip.
+        """A counter that rises whenever a position changes without records being returned, as after an
+        assignment, a seek, an offset reset or skipped transaction markers. A read with `until` then checks
+        its progress again.
         """
         self._closed = False
         self.loop = OwnLoop("consumer")
@@ -99,8 +100,8 @@ class Fetcher:
         return reader if offset == (BEGINNING if reader.begins_anywhere else reader.position) else None
 
     def assign(self, readers: list[PartitionReader], *, window_bytes: int) -> None:
-        """Replace the set of partition readers. Readers that stay continue with `window_bytes` as their new
-        prefetch limit.
+        """Replace the set of partition readers, and set each reader's prefetch limit to `window_bytes`.
+        Readers that were already assigned keep their prefetched records.
         """
         self.moves += 1
         kept = set(readers)
@@ -145,7 +146,8 @@ class Fetcher:
                 batch = reader.take()
             finally:
                 self.offer(reader)
-            has_skipped = batch is None and reader.position != position  # markers, aborted, compacted away
+            # The reader may have passed only transaction markers, aborted records or compacted batches.
+            has_skipped = batch is None and reader.position != position
             self.moves += has_skipped
             link = self._routes[reader].link
             if link is not None and (has_skipped or batch is not None):
@@ -311,7 +313,7 @@ class Fetcher:
         self.moves += 1
         reader.reset(answer.offset)
         self._restart(reader)
-        self._arrived.set()  # A bounded read may have reached its end.
+        self._arrived.set()  # The reset may have completed a read with `until`.
 
     def _fail(self, reader: PartitionReader, error: StreamkeepError) -> None:
         if isinstance(error, UnknownTopicError) and self.may_vanish(reader.topic_partition.topic):
@@ -334,7 +336,7 @@ class Fetcher:
                 deleted = f"topic '{topic_partition.topic}' was deleted{again}"
                 self._gone(reader, UnknownTopicError(deleted, advice=_DELETED_ADVICE))
                 continue
-            # A forced recovery has lost the partition.
+            # A forced recovery of the coordinator quorum can lose recently added partitions.
             if topic_partition.partition >= len(topic.partitions):
                 self._gone(reader, UnknownPartitionError(f"{topic_partition} no longer exists"))
                 continue

@@ -15,7 +15,7 @@ class ConsumerInterceptor:
     """Intercepts the batches that a consumer returns. Subclass it and pass `Consumer(interceptors=[...])`.
 
     Interceptors run in the consumer's task, in the order given, and each receives the result of the previous
-    one. An exception is logged, and the batch continues unchanged.
+    one. If an interceptor raises, the exception is logged and the batch is passed on unchanged.
     """
 
     def on_consume(self, batch: ConsumedBatch[Any, Any]) -> ConsumedBatch[Any, Any]:

@@ -1,4 +1,4 @@
-"""The internal member API: a consumer's partitions, group membership, read loop and commits.
+"""`Member`, the consumer's internal implementation: its partitions, group membership, reads and commits.
 
 The asyncio consumer, the blocking consumer, Streams, Connect and the producer's transactions all work through
 a `Member`. A `Member` cannot see whether the application's code raised an exception, so those callers must
@@ -77,7 +77,7 @@ rest of its batch, so a small batch makes further skips cheap.
 
 # Cancelling `wait_for` takes a few iterations to reach the task inside it.
 _CANCELLATION_TURNS = 3
-"""How many event loop iterations to wait for another task's read to end before raising an error about
+"""How many event loop iterations a read waits for another task's read to end, before it raises an error about
 concurrent reads.
 """
 
@@ -162,7 +162,9 @@ class Member:
         return self._fetcher is not None and not self.is_closed
 
     async def close(self, before_leaving: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Close the consumer. `before_leaving` runs first, while offsets can still be committed."""
+        """Close the consumer. `before_leaving` runs before it leaves its group, while offsets can still be
+        committed.
+        """
         if self._is_closing:
             await self._ended.wait()
             return
@@ -255,8 +257,8 @@ class Member:
 
     @property
     def expects_partitions(self) -> bool:
-        """Return whether more partitions may become readable soon, because the member has yet to join its
-        group or is still looking up the start offsets of assigned partitions.
+        """Return whether more partitions may become readable soon, because the consumer is not subscribed
+        yet, has yet to join its group, or is still looking up the start offsets of assigned partitions.
         """
         return self.group is None or self.group.expects_partitions
 
@@ -393,10 +395,10 @@ class Member:
         fetcher = self._running()
         reader = fetcher.readers.get(partition)
         if reader is not None:
-            if reader.position != offset or reader.begins_anywhere:  # Lost input must not be skipped.
+            if reader.position != offset or reader.begins_anywhere:  # Never skip deleted records.
                 fetcher.seek(reader, offset)
-            # Transactions refuse the offset of a regained partition until the program has read from it
-            # again. This offset is known to be current, so it may be committed without a read.
+            # If a partition was revoked and then assigned again, a transaction refuses to commit its offset
+            # until the program has read from it. This offset is known to be current, so no read is needed.
             self._checked_commits().uncommitted.deliver(
                 partition, reader.mark, offset, offset, now_s=self._client.clock.monotonic()
             )
@@ -415,7 +417,7 @@ class Member:
         for topic_partition in topic_partitions:
             reader = self._reader(topic_partition)
             if self.cursor.is_iterating(reader) and self.cursor.put_back_records():
-                self._running().moves += 1  # A bounded read has not reached its end after all.
+                self._running().moves += 1  # Make `batches_until` check the positions again.
             reader.paused = True
 
     def resume(self, *topic_partitions: tuple[str, int]) -> None:
@@ -607,9 +609,10 @@ class Member:
     # --- reading ---
 
     async def next_batch(self, on_notice: OnNotice | None = None) -> AnyBatch | None:
-        """Return the next batch, starting with the rest of one that was being read record by record. Returns
-        None after `idle_timeout_ms` without records. Rebalances are reported to `on_notice`, which
-        defaults to `run_hook`."""
+        """Return the next batch. If the application was reading a batch record by record, its remaining
+        records come first. Returns None after `idle_timeout_ms` without records. Rebalances are reported to
+        `on_notice`, which defaults to `run_hook`.
+        """
         for _ in range(_CANCELLATION_TURNS):
             if not self._is_shared():
                 break
@@ -785,8 +788,9 @@ class Member:
     async def batches_until(
         self, until: Mapping[AnyTopicPartition, int], on_notice: OnNotice | None = None
     ) -> AsyncGenerator[AnyBatch, None]:
-        """Yield batches until each partition in `until` has been read up to its offset there (exclusive).
-        Rebalances are reported to `on_notice`, which defaults to running the application's hooks.
+        """Yield batches until each partition in `until` has been read up to, but not including, the offset
+        given for it. Rebalances are reported to `on_notice`, which defaults to running the application's
+        hooks.
         """
         ends = {topic_partition_of(each): offset_of(offset) for each, offset in until.items()}
         fetcher = await self._begin_reading()
@@ -922,7 +926,7 @@ class Member:
         membership.
         """
         if self.cursor.put_back_all():
-            self._running().moves += 1  # A bounded read has not reached its end after all.
+            self._running().moves += 1  # Make `batches_until` check the positions again.
 
     # --- transactions ---
 

@@ -21,14 +21,16 @@ MAX_WINDOW_BYTES = 8 * MIB
 """The most bytes that one partition may prefetch, however few partitions are assigned."""
 
 GroupStart = Literal["earliest", "latest", "error"] | timedelta
-"""Where a group starts in a partition without a committed offset, like Kafka's `auto.offset.reset`. A
-timedelta means that long ago.
+"""Where a group starts in a partition without a committed offset, like Kafka's `auto.offset.reset`. With a
+timedelta, such as one hour, it starts at the records from that long ago.
 """
 
 Assignor = Literal["sticky", "range", "round-robin"]
 
 MAX_PROCESSING_MS = 300_000
-"""The default time that a program may spend processing before it leaves its group."""
+"""The default limit on the time between two reads, after which a consumer leaves its group, like Kafka's
+`max.poll.interval.ms`.
+"""
 
 FETCH_BUFFER_BYTES = 32 * MIB
 """The default limit on a consumer's prefetched bytes."""

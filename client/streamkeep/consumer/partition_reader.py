@@ -1,8 +1,10 @@
-"""The state of one assigned partition: its position, its prefetched batches and its fetch credit.
+"""The state of one assigned partition: its position, its prefetched batches and its flow-control credit.
 
-Pure. `position` is the next offset to return and `fetch_offset` the next to request; the records between them
-are buffered. The broker may send at most `window_bytes`, plus one batch, beyond what the application has
+`position` is the next offset to return and `fetch_offset` the next to request; the records between them are
+buffered. The broker may send at most `window_bytes`, plus one batch, beyond what the application has
 consumed.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -77,9 +79,9 @@ class PartitionReader:
         self.paused = False
         """Whether the application has paused the partition."""
         self.held = False
-        """Whether the partition is paused because it has reached the end offset of a bounded read."""
+        """Whether the partition is paused because a read with `until` has finished it or omits it."""
         self.withheld = False
-        """Whether the group has suspended the partition, as during a revocation or before `on_assigned`."""
+        """Whether a rebalance has paused the partition, as during a revocation or before `on_assigned`."""
         self.position_epoch = 0
         """The leader epoch of the last record before the position, or 0 if unknown."""
         self._window_bytes = window_bytes
@@ -217,7 +219,7 @@ class PartitionReader:
         """Move the position past a batch that has just left the buffer."""
         self.buffered_bytes -= size_bytes
         self._delivered_bytes += size_bytes
-        self.position = next_offset if self._buffer else self.fetch_offset  # there may be a reset
+        self.position = next_offset if self._buffer else self.fetch_offset  # jumps after an offset reset
         self.position_epoch = leader_epoch
 
     def put_back(self, batch: ConsumedBatch) -> None:

@@ -17,7 +17,9 @@ NO_HEADERS: Headers = ()
 
 
 class Record(Generic[K, V]):
-    """One record. `timestamp_ms` counts from 1970-01-01 UTC. A value of None is a tombstone, unlike b""."""
+    """One consumed record. `timestamp_ms` counts from 1970-01-01 UTC. A value of None is a tombstone, whereas
+    b"" is an ordinary empty value.
+    """
 
     __slots__ = ("_batch", "key", "offset", "timestamp_ms", "value")
 
@@ -56,7 +58,8 @@ class Record(Generic[K, V]):
 
 
 class ConsumedBatch(Generic[K, V]):
-    """Records of one partition in columnar form: a record has the same index in every column.
+    """Consumed records of one partition, stored as parallel lists (columns): a record has the same index in
+    `offsets`, `timestamps_ms`, `keys` and `values`.
 
     `keys` is None if no record has a key. `headers` maps the index of each record that has headers to those
     headers. `finished` means that the consumer's serializers and interceptors have been applied, and `source`
@@ -147,7 +150,7 @@ class ConsumedBatch(Generic[K, V]):
         return len(self.values)
 
     def records(self) -> list[Record[K, V]]:
-        """Return the records as one object each."""
+        """Return a `Record` object for each record in the batch."""
         keys = repeat(None) if self.keys is None else self.keys
         return list(map(Record, repeat(self), self.offsets, self.timestamps_ms, keys, self.values))
 

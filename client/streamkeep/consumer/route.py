@@ -75,7 +75,7 @@ class Route:
             self.replica_backoff.reset()
 
     def read_from(self, replica_address: str) -> None:
-        """Follow the leader's redirect to a replica."""
+        """Read from the follower at `replica_address`, to which the leader has redirected the consumer."""
         self.replica_address = replica_address
 
     def fall_back(self, fallback_timer: asyncio.TimerHandle) -> None:
@@ -91,7 +91,7 @@ class Route:
             self.fallback_timer = None
 
     def stop_waiting(self) -> None:
-        """Cancel a pending retry or offset reset."""
+        """Cancel the partition's pending fetch retry or offset reset, if there is one."""
         if self.timer is not None:
             self.timer.cancel()
         if self.resetting is not None:

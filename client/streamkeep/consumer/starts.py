@@ -31,7 +31,7 @@ async def find_starts(
 
     Raises ValueError for an invalid start, or the error of a lookup. If a leader does not respond in time,
     "earliest" resolves to the placeholder BEGINNING, so that one leaderless partition does not block the
-    others.
+    others. The caller must already have resolved "committed".
     """
     starts = {topic_partition: _checked(start) for topic_partition, start in starts.items()}
     begun = [topic_partition for topic_partition, start in starts.items() if start == "earliest"]
@@ -67,8 +67,9 @@ async def ask_offsets(
     timeout_s: float,
     isolation: Isolation,
 ) -> dict[TopicPartition, int]:
-    """Look up offsets at the partition leaders. The result is -1 where no record is as recent as
-    requested."""
+    """Look up an offset in each partition at its leader, and raise the error of any lookup that fails. A
+    lookup by time gives -1 if the partition has no record that recent.
+    """
     answers = await list_offsets(client, questions, timeout_s=timeout_s, isolation=isolation)
     return {topic_partition: _offset(answer) for topic_partition, answer in answers.items()}
 

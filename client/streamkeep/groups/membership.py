@@ -1,8 +1,10 @@
 """A group member's own state: its partitions, how long it may read them, and the messages that it sends.
 
-Pure. The session protocol is described at the top of groups.proto. The member owns a partition from the first
+The session protocol is described at the top of groups.proto. The member owns a partition from the first
 assignment that includes it until it reports the partition released. Once an assignment omits the partition it
 is `leaving`: no more of its records are returned, but its offsets can still be committed.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -95,7 +97,9 @@ class Membership:
         self._is_over = True
 
     def heartbeat(self, now_s: float, processing_s: float) -> MemberHeartbeat:
-        """Return a heartbeat to send now."""
+        """Return the next heartbeat message, and record that it is sent at `now_s`. `processing_s` is how
+        long the application has been processing its last records.
+        """
         self._last_heartbeat += 1
         self._heartbeats[self._last_heartbeat] = now_s
         return MemberHeartbeat(number=self._last_heartbeat, processing_ms=round(processing_s * 1_000))

@@ -43,7 +43,9 @@ class CommittedOffset(NamedTuple):
 def committed_offsets_of(
     offsets: Mapping[AnyTopicPartition, int | CommittedOffset],
 ) -> dict[TopicPartition, CommittedOffset]:
-    """Normalize the offsets that a user passed. Raises ValueError for an invalid offset."""
+    """Convert the offsets that a user passed, which may be plain integers, to `CommittedOffset`s keyed by
+    `TopicPartition`. Raises ValueError for an invalid offset.
+    """
     given = {}
     for each, offset in offsets.items():
         committed = offset if isinstance(offset, CommittedOffset) else CommittedOffset(offset)
@@ -142,7 +144,12 @@ async def fetch_offsets(
     timeout_s: float,
     require_stable: bool = False,
 ) -> dict[str, dict[TopicPartition, CommittedOffset] | StreamkeepError]:
-    """Return each group's committed offsets in these partitions, or in all if none are named."""
+    """Return the committed offsets, or an error, for each group. `groups` maps each group to the partitions
+    to look up, where an empty list means all.
+
+    With `require_stable`, the lookup is retried for `timeout_s` while a transaction has pending offsets for
+    those partitions.
+    """
 
     async def ask(address: str, named: Sequence[str], call_s: float) -> Sequence[GroupOffsets]:
         request = FetchOffsetsRequest(

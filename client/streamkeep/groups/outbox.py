@@ -1,6 +1,8 @@
-"""The messages that a member still has to send to the broker that coordinates its group. Pure.
+"""The messages that a member still has to send to the broker that coordinates its group.
 
 Commits are answered in order. If a stream breaks, its unanswered commits are resent on the next one.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ class Outbox:
         self.subscription: Subscription | None = None
         self.owned: OwnedPartitions | None = None
         self.leave: LeaveGroup | None = None
-        """The final message of the session."""
+        """The request to leave the group, once the member is leaving. It is the session's final message."""
         self._commits: dict[int, _Commit] = {}
         self._unsent: dict[int, None] = {}
         self._last_commit = 0

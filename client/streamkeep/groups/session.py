@@ -1,7 +1,7 @@
-"""The stream between a group member and the broker that coordinates its group (the group's host).
+"""The stream between a group member and the broker that coordinates its group.
 
-A broken stream is reopened, at the current host, until the member leaves. `Membership` makes the decisions,
-and this module does the I/O and the timing.
+Until the member leaves, a broken stream is reopened to whichever broker coordinates the group by then.
+`Membership` makes the decisions, and this module does the I/O and the timing.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ LEAVE_S = 1.0
 detects the departure by itself.
 """
 SILENT_S = 2.0
-"""After this long without a response, the broker that coordinates the group is presumed stopped or
-unreachable, and is looked up again.
+"""After this long without a response to a request, the broker that coordinates the group is presumed stopped
+or unreachable, and is looked up again.
 """
 # If a firewall drops packets to the broker's non-gRPC port, falling back to gRPC takes a second for each of
 # the broker's addresses.
@@ -138,7 +138,7 @@ class MemberSession:
         self.is_accepted = False
         """Whether the group's coordinator has accepted the member on the current stream."""
         self._end: StreamkeepError | None = None
-        """The reason why the session ended, if known."""
+        """Why the current stream was ended, if the broker gave a reason or stopped responding."""
         self._stream: MemberStream | None = None
         self._asked_s: float | None = None
         """When the oldest unanswered request was sent."""
@@ -160,7 +160,7 @@ class MemberSession:
         self._woken.set()
 
     def subscribe(self, subscription: Subscription) -> None:
-        """Replace the subscription."""
+        """Replace the member's topic subscription, and send the new one to the group's coordinator."""
         self._request.subscription.CopyFrom(subscription)
         self._outbox.subscription = subscription
         self._woken.set()
@@ -266,7 +266,7 @@ class MemberSession:
             if self.is_accepted:
                 beat_s = await self._send_pending(stream, beat_s)
                 await self._wait(beat_s + self.membership.heartbeat_interval_s)
-            else:  # The host may wait for replication before it responds.
+            else:  # The broker may wait for replication before it responds to the join.
                 await self._woken.wait()
 
     async def _send_pending(self, stream: MemberStream, beat_s: float) -> float:
@@ -288,7 +288,7 @@ class MemberSession:
             await stream.send(request)
         if request.HasField("leave"):
             await stream.half_close()
-            await asyncio.Event().wait()  # until the host has ended the stream
+            await asyncio.Event().wait()  # until the broker has ended the stream
         return beat_s
 
     async def _wait(self, until_s: float) -> None:
@@ -317,7 +317,8 @@ class MemberSession:
         self._outbox.answered(message.commits)
         if message.HasField("assignment"):
             self._program.on_assignment(*self.membership.assign(message.assignment))
-            # The host may be waiting for a partition that it assigned and revoked before we saw it.
+            # Report the owned partitions, because the broker may be waiting for the release of one that it
+            # assigned and revoked before this member learned of it.
             self.release(())
         if message.heartbeat:
             self.membership.on_heartbeat_response(message.heartbeat)

@@ -1,5 +1,5 @@
-"""Writing records. `producer.py` is the public class, and `sender.py` and `produce_link.py` do the I/O. The
-modules that make decisions (accumulator, sequencer, dispatch, answers) are pure.
+"""The producer. `producer.py` has the public class, and `sender.py` and `produce_link.py` do the I/O. The
+modules that make decisions (accumulator, sequencer, dispatch, answers) do none.
 
 Producer → accumulator (queues of batches) → dispatch (builds requests) → produce_link (a stream)
    ↑            ↑ sequencer (idempotence, ordering)                            ↓ responses

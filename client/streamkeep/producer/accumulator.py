@@ -1,6 +1,8 @@
-"""The record buffer: one queue per partition, with closed batches followed by at most one open batch.
+"""The producer's record buffer: one queue per partition, with closed batches followed by at most one open
+batch.
 
-Pure: callers pass in the time, and a `QueueListener` receives the events.
+This module performs no I/O. Callers pass in the time, and a `QueueListener` is notified when a batch is
+opened or fills up.
 """
 
 from __future__ import annotations
@@ -96,8 +98,8 @@ class PartitionQueue:
         return closed if self.open is None else closed + len(self.open.values)
 
     def last_records(self) -> list[tuple[Receipt, int]]:
-        """Return a (receipt, index) pair for the last record of each buffered or in-flight batch. `flush`
-        waits for the outcomes of these records.
+        """Return the position of the last record of each buffered or in-flight batch, as the batch's
+        `Receipt` and the record's index in it. `flush` waits for the outcomes of these records.
         """
         closed = [(each.receipt, each.first_index + each.record_count - 1) for each in self.sequencer.pending]
         return closed if self.open is None else [*closed, (self.open.receipt, len(self.open.values) - 1)]
@@ -151,7 +153,9 @@ class PartitionQueue:
         return span
 
     def limit(self, batch_bytes: int) -> None:
-        """Lower the batch size, after a batch was rejected as too large."""
+        """Lower this partition's maximum batch size to `batch_bytes`, after a batch was rejected as too
+        large.
+        """
         self._batch_bytes = min(self._batch_bytes, max(1, batch_bytes))
 
     def close_full(self) -> None:
@@ -166,7 +170,8 @@ class PartitionQueue:
 
     def avoid(self) -> None:
         """Steer records without a key away from this partition, which is failing or has no leader, until one
-        of its batches is acknowledged."""
+        of its batches is acknowledged or its queue is empty.
+        """
         self.is_refused = True
         if self.sticky.partition == self.partition:
             self.close_open()
@@ -220,7 +225,9 @@ class PartitionQueue:
 
 
 class TopicBuffer:
-    """The queues of one topic, and the choice of a partition for each record."""
+    """The producer's buffer for one topic. It holds a queue of batches for each partition, and chooses the
+    partition for each record.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Maps the error code of a produce response to the producer's next action. Pure."""
+"""Maps the error code of a produce response to the producer's next action. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from streamkeep_proto.v1.errors_pb2 import ErrorCode
 
 
 class Action(Enum):
-    """The producer's next step for the batch."""
+    """What the producer does with a batch after the broker has responded to it."""
 
     DONE = auto()
     """The batch is stored. With DUPLICATE_SEQUENCE its offset is unknown."""
@@ -23,17 +23,17 @@ class Action(Enum):
     batches or restarts the sequence numbers.
     """
     SPLIT = auto()
-    """Resend the batch in halves, if it has more than one record."""
+    """The batch is too large. Split it in half and resend the halves, if it has more than one record."""
     SPLIT_BY_TIME = auto()
-    """The broker rejected a timestamp. If the records' timestamps differ, split the batch in half and resend
-    the halves, so that records with valid timestamps can succeed.
+    """The broker rejected a timestamp. If the records' timestamps span more than a second, split the batch in
+    half and resend the halves, so that records with valid timestamps can succeed.
     """
     SPLIT_BY_KEY = auto()
     """The broker requires keys. If only some of the records have one, split the batch in half and resend the
     halves, so that eventually only the records without a key fail.
     """
     GIVE_UP = auto()
-    """The batch will never be accepted."""
+    """The batch will never be accepted, so its deliveries fail."""
 
 
 _BY_CODE: dict[ErrorCode.ValueType, Action] = {

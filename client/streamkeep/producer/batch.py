@@ -1,6 +1,9 @@
-"""A producer batch, which is filled as columns, closed, given a sequence, encoded and possibly split.
+"""A producer's batch of records for one partition.
 
-Pure: callers pass in the time.
+A batch stores its keys and values as columns (one list for each field) while it is filled. It is then closed,
+given a sequence number and encoded, and it may be split if the broker rejects it.
+
+This module performs no I/O. Callers pass in the time.
 """
 
 from __future__ import annotations
@@ -225,5 +228,7 @@ class Batch:
 
 
 def sequence_after(sequence: int | None, count: int) -> int | None:
-    """Return the sequence `count` records later. It wraps from 2147483647 to 0."""
+    """Return the sequence number `count` records after `sequence`, or None if `sequence` is None. Sequence
+    numbers wrap from 2147483647 to 0.
+    """
     return None if sequence is None else (sequence + count) & MAX_SEQUENCE

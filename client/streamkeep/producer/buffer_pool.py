@@ -16,8 +16,8 @@ record size shrinks to match.
 class BufferPool:
     """Accounts for the producer's buffer space, without allocating any memory.
 
-    Senders get space in arrival order, so that small records cannot starve a large one. A sender must hold
-    the lock `self.line` while it waits for space and takes it.
+    `send` calls get space in arrival order, so that small records cannot starve a large one. To keep that
+    order, a call that has to wait must hold the lock `self.line` until it has taken its space.
     """
 
     def __init__(self, capacity_bytes: int) -> None:
@@ -35,7 +35,9 @@ class BufferPool:
         return not self.line.locked() and self.used_bytes + self._ordinary_bytes <= self.capacity_bytes
 
     def take(self, size: int) -> bool:
-        """Reserve `size` bytes if they are free. A request above the capacity never succeeds."""
+        """Reserve `size` bytes if they are free, and return whether they were. A request above the capacity
+        never succeeds.
+        """
         if self.used_bytes + size > self.capacity_bytes:
             return False
         self.used_bytes += size

@@ -1,4 +1,10 @@
-"""Slices the columns of a `send_many` call into batches without inspecting each record. Pure."""
+"""Validates the records of a `send_many` call and slices them into batches.
+
+The records stay in columns (one list of values, one of keys, and so on), which is faster than handling them
+one by one.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +35,7 @@ class Columns:
     arguments.
     """
 
-    # Before they are appended to a batch, the records are split up by partition.
+    # `by_partition` splits the records by partition before they are appended to batches.
 
     __slots__ = (
         "_header_sizes",
@@ -63,7 +69,7 @@ class Columns:
         return len(self.values)
 
     def size(self, start: int, stop: int) -> int:
-        """Return the number of bytes that these records take in a batch."""
+        """Return the number of bytes that the records from index `start` up to `stop` take in a batch."""
         size = 0
         for lengths in self._lengths:
             size += sum(lengths[start:stop]) + ENTRY_OVERHEAD_BYTES * (stop - start)
@@ -82,7 +88,9 @@ class Columns:
         return 0, 0
 
     def append_to(self, batch: Batch, start: int, count: int, size: int) -> Span:
-        """Put `count` records from `start` on into an open batch with room for their `size` bytes."""
+        """Append `count` records, starting at index `start`, to an open batch that has room for their `size`
+        bytes. Returns where in the batch they were placed.
+        """
         stop = start + count
         timestamps_ms = self.timestamps_ms
         first = batch.extend(

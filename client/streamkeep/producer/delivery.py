@@ -102,8 +102,8 @@ class Receipt:
             self._watchers[index] = callback
 
     def settled_up_to(self, index: int) -> int:
-        """Return the end (exclusive) of the run of records that were acknowledged or failed together with the
-        record at `index`. Returns `index` if that record is still pending.
+        """Return the index just past the last record that was acknowledged or failed together with the record
+        at `index`. Returns `index` if that record is still pending.
         """
         outcome = self._outcome(index)
         return index if outcome is None else outcome.end
@@ -187,7 +187,9 @@ def watch(delivery: Delivery, callback: Callable[[Delivery], None]) -> None:
 
 
 class Span(NamedTuple):
-    """A run of consecutive records in one producer batch, with their indexes in the `send_many` call."""
+    """Consecutive records of one producer batch that came from one `send_many` call. `first` is the index of
+    the first one in the batch, and `inputs` holds each record's index in the call's arguments.
+    """
 
     receipt: Receipt
     first: int

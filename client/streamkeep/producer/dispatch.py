@@ -1,6 +1,6 @@
 """Chooses the batches for the next request to one broker, and tracks the requests in flight.
 
-Pure. A closed batch is ready at once. All open batches become ready together, when either
+A closed batch is ready at once. All open batches become ready together, when either
 
     fewer than `eager_requests` requests are in flight      (no delay while the broker is idle), or
     the oldest has been open for the linger time            (a bounded delay while the broker is busy).
@@ -12,6 +12,8 @@ The linger time is `linger_ms`, but grows while requests queue at the broker for
 broker's cost depends on the number of batches, so fuller batches let an overloaded broker catch up, whereas a
 batch that is sent sooner would only wait there. The longer linger time always leaves room for the response
 before the delivery timeout.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -88,7 +90,9 @@ class Dispatch:
         self._lingering[queue] = queue.open
 
     def add_ready(self, queue: PartitionQueue) -> None:
-        """Mark a queue as possibly ready, after a batch filled up, a response arrived or a backoff ended."""
+        """Note that a partition's queue may have a batch to send, because a batch filled up, a response
+        arrived or a backoff ended.
+        """
         self._ready[queue] = None
 
     def forget(self, queue: PartitionQueue) -> None:
@@ -136,7 +140,9 @@ class Dispatch:
         return None if oldest is None else oldest.opened_s + self._linger_s
 
     def take_answered(self, request_id: int, topic_id: bytes, partition: int) -> Sent | None:
-        """Remove and return the batch that a response refers to, or None if there is none."""
+        """Remove and return the in-flight batch that a request carried for a partition, or None if there is
+        none.
+        """
         entries = self._unanswered.get(request_id)
         if entries is None:
             return None

@@ -1,6 +1,8 @@
 """Encodes the application's keys and values as bytes.
 
-Pure. All records of a call are encoded before any is buffered, so if one fails, none is sent.
+All records of a call are encoded before any is buffered, so if one fails, none is sent.
+
+This module performs no I/O. Serializers that use a schema registry make their own requests to it.
 """
 
 from __future__ import annotations
@@ -31,7 +33,9 @@ class RecordEncoder:
         self.unprepared = []
 
     def record(self, record: ProducerRecord[Any, Any], index: int = 0) -> ProducerRecord[bytes, bytes]:
-        """Encode a record. `index` is its position in the call, for error reports."""
+        """Encode a record's key and value. `index` is the record's position in a `send_many` call, which
+        RecordEncodeError reports.
+        """
         topic = record.topic
         return ProducerRecord(
             topic,
@@ -57,7 +61,7 @@ class RecordEncoder:
         encoded: list[bytes | None] = []
         try:
             for item in column:
-                encoded.append(None if item is None else _bytes(encode(item)))  # noqa: PERF401 - see below
+                encoded.append(None if item is None else _bytes(encode(item)))  # noqa: PERF401 - length needed
         except SchemaRegistryError:
             raise
         except Exception as error:

@@ -11,7 +11,8 @@ from streamkeep.producer.batch import Batch
 class ProducerMetrics:
     """A snapshot of a producer's metrics. Counters start when the producer is created.
 
-    Byte counts cover keys, values and headers, plus four bytes for each, before compression.
+    Byte counts are estimates before compression. They cover keys, values and headers, plus a few bytes of
+    overhead for each.
 
     records_sent, bytes_sent, batches_sent
                                 sent to a broker, not counting retries.

@@ -1,8 +1,11 @@
 """The sticky partitioner for records without a key (KIP-480, KIP-794).
 
-Pure. One partition receives a certain number of bytes, in whole batches, before another is drawn. Partitions
-with shorter queues are drawn more often, and those without a leader are skipped as long as any has one.
-Records with a key are partitioned by its hash (`streamkeep_common.partitioning`), regardless of leaders.
+One partition receives a certain number of bytes, in whole batches, before the next is chosen at random.
+Partitions with fewer queued batches are chosen more often, and those without a leader are skipped as long as
+any has one. Records with a key are partitioned by its hash (`streamkeep_common.partitioning`), regardless of
+leaders.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ class StickyPartitioner:
 
     def draw(self, queue_lengths: Sequence[int]) -> int:
         """Choose the next sticky partition at random, favoring short queues. `queue_lengths` holds each
-        partition's number of queued batches, or NO_LEADER if it has no leader.
+        partition's number of queued batches, or NO_LEADER if it has no leader or is failing.
         """
         self.partition = draw_partition(queue_lengths, self._rng.random())
         self._used_bytes = 0

@@ -1,7 +1,7 @@
 """The produce stream to one broker, which is reopened as long as there is something to send.
 
-`Dispatch` chooses the batches for each request. This module encodes and sends them, and passes on the
-responses.
+`Dispatch` chooses the batches for each request. This module encodes and sends them, and passes the responses
+to the producer's `Sender`.
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ class ProduceEvents(Protocol):
         ...
 
     def on_stream_error(self) -> None:
-        """Called when the produce stream has failed. The broker may have lost leadership, so the metadata
-        should be refreshed.
+        """Called when the broker may have lost leadership, so that the metadata should be refreshed: the
+        broker is silent, is closing the stream, or cannot confirm that it is still a leader.
         """
         ...
 

@@ -445,10 +445,11 @@ class Producer(Generic[K, V]):
         timestamps_ms: Sequence[int] | int | None = None,
         partition: int | None = None,
     ) -> Deliveries:
-        """Buffer many records, given as columns. This is the fastest way to send.
+        """Buffer many records for one topic, given as columns: a list of values and, optionally, parallel
+        lists of keys, headers and timestamps. This is the fastest way to send.
 
         `keys`, `headers` and `timestamps_ms` have one item per record; a single timestamp applies to all.
-        Otherwise it behaves like `send`. Do not modify the columns before it returns. If one record is
+        Otherwise the call behaves like `send`. Do not modify the columns before it returns. If one record is
         invalid, none is sent. The records are buffered piece by piece, so together they may exceed the buffer
         size. If a wait for space ends because of a cancellation, a close or the deletion of the topic, an
         unknown part of them has been buffered.
@@ -496,8 +497,9 @@ class Producer(Generic[K, V]):
         )
 
     def buffer_has_room(self) -> bool:
-        """Whether a record of ordinary size can be buffered now, without `send` waiting for space or
-        `send_nowait` raising."""
+        """Return whether a record of up to 64 KiB (less if the buffer is small) can be buffered now, without
+        `send` waiting for space or `send_nowait` raising BufferFullError.
+        """
         return self._pool.has_room
 
     # --- transactions ---
@@ -522,10 +524,11 @@ class Producer(Generic[K, V]):
         """Begin a transaction, which you end with its `commit` or `abort`. Everything that this producer
         sends until then belongs to it.
 
-        Pass the `consumer` whose records the transaction processes. The commit then includes its positions,
-        unless you call `commit_offsets`. An abort rewinds it, and its removal from the group aborts the
-        transaction. If this call fails, the next read returns the same records again. To keep them instead,
-        repeat this call before you read, unless it was cancelled.
+        Pass the `consumer` whose records the transaction processes. The commit then includes the consumer's
+        positions, unless you call `commit_offsets`. An abort rewinds the consumer, and the consumer's removal
+        from its group aborts the transaction. If this call fails, the consumer's next read returns its
+        uncommitted records again. To keep processing the records that you hold instead, repeat this call
+        before you read. That is not possible if the call was cancelled.
 
         For a work queue, pass the `Jobs` from a `QueueConsumer` as `consumer`. The commit acknowledges them.
         They are retried if the transaction aborts or cannot begin.
@@ -611,7 +614,9 @@ class Producer(Generic[K, V]):
     # --- the slow path: interceptors, then serializers ---
 
     async def _send_slow(self, given: ProducerRecord[Any, Any]) -> Delivery:
-        """Send a record that `send` cannot append directly to an open batch."""
+        """Pass a record through the interceptors and serializers and buffer it, waiting for space if
+        necessary.
+        """
         passage = Passage(self._interceptors, given)
         try:
             record = self._encoder.record(passage.record)
@@ -631,7 +636,7 @@ class Producer(Generic[K, V]):
         return delivery
 
     def _send_slow_nowait(self, given: ProducerRecord[Any, Any]) -> Delivery:
-        """Send a record that `send_nowait` cannot append directly to an open batch."""
+        """Pass a record through the interceptors and serializers and buffer it, without waiting."""
         passage = Passage(self._interceptors, given)
         try:
             record = self._encoder.record(passage.record)
@@ -796,7 +801,7 @@ class Producer(Generic[K, V]):
             self._check_transaction(self._open_transaction)
             raise BufferFullError(
                 f"the partitions of topic '{topic}' are not known yet, so the record cannot be buffered "
-                "without waiting; try again"
+                "without waiting; call partitions_for() for the topic first"
             )
         if self._pool.line.locked():
             raise BufferFullError("other sends are already waiting for buffer space")
@@ -931,7 +936,9 @@ class Transaction(Generic[K, V]):
         timestamp_ms: int | None = None,
         partition: int | None = None,
     ) -> Delivery:
-        """As `Producer.send`. There is no need to wait for the delivery: if it fails, so does the commit."""
+        """Buffer one record in this transaction, like `Producer.send`. There is no need to wait for the
+        delivery: if it fails, so does the commit.
+        """
         producer = self._producer
         if producer._open_transaction is not self._state:
             self._state.check_open()
@@ -953,7 +960,9 @@ class Transaction(Generic[K, V]):
         timestamp_ms: int | None = None,
         partition: int | None = None,
     ) -> RecordMetadata:
-        """As `Producer.send_and_wait`. The record gets its offset, but takes effect only on commit."""
+        """Send one record in this transaction and wait until it is acknowledged, like
+        `Producer.send_and_wait`. The record gets its offset, but takes effect only on commit.
+        """
         delivery = await self.send(
             topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
         )
@@ -969,7 +978,7 @@ class Transaction(Generic[K, V]):
         timestamp_ms: int | None = None,
         partition: int | None = None,
     ) -> Delivery:
-        """As `Producer.send_nowait`."""
+        """Buffer one record in this transaction without waiting, like `Producer.send_nowait`."""
         self._state.check_open()
         return self._producer.send_nowait(
             topic, value, key=key, headers=headers, timestamp_ms=timestamp_ms, partition=partition
@@ -985,7 +994,7 @@ class Transaction(Generic[K, V]):
         timestamps_ms: Sequence[int] | int | None = None,
         partition: int | None = None,
     ) -> Deliveries:
-        """As `Producer.send_many`."""
+        """Buffer many records in this transaction, like `Producer.send_many`."""
         self._state.check_open()
         return await self._producer.send_many(
             topic, values, keys=keys, headers=headers, timestamps_ms=timestamps_ms, partition=partition
@@ -1010,9 +1019,10 @@ class Transaction(Generic[K, V]):
         """Deliver the buffered records, then commit. When it returns, the outcome is durable.
 
         Raises TransactionAbortedError, with the reason, if nothing took effect; the producer can then begin
-        another transaction. ProducerFencedError reports which client took over the id and when; close the
-        producer. TransactionOutcomeUnknownError means that no broker responded within `delivery_timeout_ms`.
-        After that error or a cancellation, call `commit` again to learn the outcome.
+        another transaction. ProducerFencedError means that another producer has taken over the transactional
+        id, and says which one and when; close this producer. TransactionOutcomeUnknownError means that no
+        broker responded within `delivery_timeout_ms`. After that error or a cancellation, call `commit` again
+        to learn the outcome.
         """
         await self._state.commit()
 

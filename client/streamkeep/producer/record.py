@@ -45,7 +45,9 @@ def records_of(
     *,
     partition: int | None,
 ) -> list[ProducerRecord[K, V]]:
-    """Convert columns to records. Raises ValueError if their lengths differ."""
+    """Convert the arguments of `send_many` to one record for each value. Raises ValueError if the lists
+    differ in length.
+    """
     check_lengths(len(values), keys, headers, timestamps_ms)
     times = timestamps_ms if isinstance(timestamps_ms, Iterable) else repeat(timestamps_ms)
     return [

@@ -199,7 +199,7 @@ class Sender:
         sent.queue.is_refused = False
         self.counts.acknowledged(batch)
         batch.receipt.acknowledge(batch.first_index, batch.record_count, base_offset)
-        batch.encoded = None  # Free the memory: the producer keeps each topic's last batch.
+        batch.encoded = None  # Free the memory, because the producer may still refer to this batch.
         self._pool.give(batch.reserved)
         self._offer(sent.queue)
 

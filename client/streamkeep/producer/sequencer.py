@@ -1,7 +1,9 @@
-"""The idempotent producer's rules for one partition: exactly once and in order (KIP-98, KIP-360).
+"""The idempotent producer's rules for storing one partition's batches exactly once and in order (KIP-98,
+KIP-360).
 
-Pure: it takes batches and responses, and returns the batches to send. The broker accepts only the next
-sequence, remembers the last five batches to detect duplicates, and accepts a higher epoch at sequence 0.
+A `Sequencer` takes batches and responses, and returns the batches to send. The broker accepts only the next
+sequence number, remembers the last five batches to detect duplicates, and accepts a higher epoch at sequence
+0. A partition is in one of three states:
 
     flowing      Up to `max_in_flight` batches are in flight, in order.
     recovering   Their outcome is unknown, after an error, a lost stream or a leader change. The oldest is
@@ -14,6 +16,8 @@ sequence, remembers the last five batches to detect duplicates, and accepts a hi
 If the `gap` state renumbered batches without resending them first, a batch that was stored but not yet
 acknowledged when its predecessor was abandoned would be stored again under the new epoch. Epochs are counted
 per partition, the only scope in which brokers compare them.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from streamkeep.producer.batch import Batch, sequence_after
 
 
 class Verdict(Enum):
-    """The result of handling a sequence error."""
+    """What the producer does after a broker has rejected a batch because of its sequence number."""
 
     STALE = auto()
     """The response belongs to an earlier attempt and changes nothing."""
@@ -62,8 +66,8 @@ class Sequencer:
         self.in_flight = 0
         """How many batches at the front of `pending` are in flight."""
         self.attempt = 0
-        """Rises whenever the batches in flight must be resent. A response that carries an earlier number is
-        ignored.
+        """A counter that rises whenever the batches in flight must be resent. A response to a batch that was
+        sent under an earlier count is ignored.
         """
         self._max_in_flight = max_in_flight
         self._next_sequence = 0
@@ -103,7 +107,7 @@ class Sequencer:
         """Remove an acknowledged batch. Returns False if the response is stale."""
         if attempt != self.attempt:
             return False
-        self.pending.remove(batch)  # the oldest, unless the broker breaks the order
+        self.pending.remove(batch)  # the oldest, unless the broker responds out of order
         self.in_flight -= 1
         self._recovering = self._gap = False
         return True
@@ -168,7 +172,9 @@ class Sequencer:
         return self._next_sequence > 0
 
     def restart(self, epoch: int) -> list[Batch]:
-        """Abandon all batches and return them. The next batch is the first of the given epoch."""
+        """Abandon all pending batches and return them. The next batch gets sequence 0 in the given producer
+        epoch.
+        """
         given_up = list(self.pending)
         self.pending.clear()
         self.epoch, self._next_sequence, self._gap = epoch, 0, False

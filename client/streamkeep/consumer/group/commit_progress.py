@@ -1,4 +1,7 @@
-"""Tracks a group's committed and in-flight offsets, and decides which need to be committed. Pure."""
+"""Tracks a consumer's committed and in-flight offsets, and decides which partitions need a commit.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ class CommitProgress:
     def __init__(self) -> None:
         self._committed: dict[TopicPartition, int] = {}
         self._sent: defaultdict[TopicPartition, deque[int]] = defaultdict(deque)
-        """The offsets that are in flight."""
+        """Each partition's offsets whose commits are in flight, oldest first."""
         self._requested: dict[TopicPartition, int] = {}
         """The last offset that was sent, whether or not it was committed."""
 

@@ -41,10 +41,12 @@ class Scope(Enum):
     DELIVERED = auto()
     """Every record that the program has received."""
     PROCESSED = auto()
-    """A commit after the application has failed. It skips the record or batches from the most recent read."""
+    """Every record that the program has received, except the record or batches from the most recent read.
+    Used when the program may have failed to process those.
+    """
     BACKGROUND = auto()
-    """An automatic commit. It skips records that may still be in processing, and offsets that are already
-    being committed.
+    """The records that the program has finished processing, unless their offsets are already being committed.
+    Used for automatic commits.
     """
 
 
@@ -154,7 +156,7 @@ class GroupCommits:
 
     def release(self, partitions: Iterable[TopicPartition]) -> None:
         """Record that these revoked partitions have been handed over to other members. A transaction that
-        still needs to commit their offsets is aborted.
+        still needs to commit their offsets will abort when it tries to commit.
         """
         for each in partitions:
             error = PartitionNotOwnedError(

@@ -1,9 +1,11 @@
 """Tracks a group member's partitions: which may be read, which the program is processing, and which must be
-released. Pure.
+released.
 
 The program learns of assignment changes through notices (calls of its rebalance hooks), which are delivered
 between two records and never while it is processing one. A partition is read only after its ASSIGNED notice,
 and released only after its REVOKED notice, so that the program can commit.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ from streamkeep.topic_partition import TopicPartition
 
 
 class Kind(Enum):
-    """The kind of an assignment change."""
+    """How a group member's assignment has changed: partitions were assigned, revoked or lost."""
 
     ASSIGNED = auto()
     """The member now reads the partitions."""

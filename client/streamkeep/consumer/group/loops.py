@@ -5,8 +5,8 @@ committed.
 the consumer.
 
 Python does not tell an iterator how its loop ended. But CPython finalizes the iterator as soon as the loop
-ends, so the finalizer can inspect the current bytecode instruction. An unrecognized case is
-`Outcome.UNKNOWN`.
+ends, so the finalizer can inspect the current bytecode instruction. If that instruction does not show how the
+loop ended, the result is `Outcome.UNKNOWN`.
 """
 
 from __future__ import annotations

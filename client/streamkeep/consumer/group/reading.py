@@ -1,7 +1,8 @@
 """Reads the partitions that a group assigns to a consumer.
 
-This module connects the group session, the fetcher and the program. `Holdings` decides which partitions may
-be read and which must be released, and this module carries that out.
+This module connects the member's session with the group coordinator, the fetcher and the application's
+rebalance hooks. `Holdings` decides which partitions may be read and which must be released, and this module
+carries that out.
 """
 
 from __future__ import annotations
@@ -95,8 +96,9 @@ class GroupReading:
     async def subscribe(
         self, subscription: Subscription, hooked: Iterable[Kind], *, timeout_s: float
     ) -> None:
-        """Subscribe, and return once the member has joined. Raises the broker's error if the join is
-        rejected.
+        """Subscribe, and return once the member has joined. `hooked` lists the kinds of assignment change for
+        which the application has a rebalance hook. Raises the broker's error if the join is rejected, or
+        TimedOutError after `timeout_s`.
         """
         self._holdings.hooked = frozenset(hooked)
         self._fetcher.named_topics = frozenset(subscription.topics)
@@ -142,13 +144,13 @@ class GroupReading:
         permanently.
         """
         self.delivered_s = self.commits.loss = None
-        # `_release_and_gain` wakes the reader, so calling it each time would spin.
+        # `_release_and_gain` wakes the waiting read, so calling it on every read would cause a busy loop.
         if self._holdings.begin_read():
             self._release_and_gain()
         while True:
             if self._failure is not None:
                 raise self._failure.with_traceback(None)
-            if self._is_leaving:  # Another task closes the consumer, and every partition is withheld.
+            if self._is_leaving:  # Another task is closing the consumer, so all partitions are paused.
                 return True
             if not self._session.is_running:  # The member left because it exceeded max_processing_ms.
                 self._session.start()
@@ -264,7 +266,7 @@ class GroupReading:
         self._release_and_gain()
 
     def on_session(self) -> None:
-        if self._holdings.releasable():  # Their final commit may have completed by now.
+        if self._holdings.releasable():  # The final commit of a revoked partition may have completed.
             self._release_and_gain()
         self._update_deadline()
         self._wake_waiters()
@@ -405,7 +407,7 @@ class GroupReading:
                 self._is_leaving or reader in self._unsaved or not self._holdings.may_deliver(each)
             )
             self._fetcher.offer(reader)
-        self._fetcher.wake()  # A bounded read may have nothing left to wait for.
+        self._fetcher.wake()  # A read with `until` may have no partition left to wait for.
         self._update_deadline()
         self._wake_waiters()
 

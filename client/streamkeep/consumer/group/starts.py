@@ -45,7 +45,9 @@ class GroupStarts:
         self._isolation = isolation
         self._began_at_index: float = float("inf")
         self._partitions: dict[bytes, int] = {}
-        """The partition count of each topic when it was first seen."""
+        """The partition count of each topic, by topic id, when this member was first assigned one of its
+        partitions.
+        """
 
     async def begin(self) -> None:
         """Record the current position in the metadata log, so that topics created later can be recognized and

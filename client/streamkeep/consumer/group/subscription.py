@@ -16,7 +16,9 @@ Topics: TypeAlias = str | re.Pattern[str] | Iterable[str | re.Pattern[str]]
 """A topic name, a pattern that must match whole names, or an iterable of both."""
 
 Hook: TypeAlias = Callable[[list[TopicPartition]], Awaitable[None] | None]
-"""A callback that receives a list of partitions. It may be a coroutine function."""
+"""A rebalance hook, such as `on_assigned`: a callback that receives a list of partitions. It may be a
+coroutine function.
+"""
 
 
 def subscription_of(topics: Topics, tied: Iterable[Iterable[str]]) -> Subscription:

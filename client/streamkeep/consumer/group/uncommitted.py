@@ -1,8 +1,10 @@
-"""Tracks, for transactions, the records that a program has received but not committed. Pure.
+"""Tracks, for transactions, the records that a program has received but not committed.
 
 After an abort these records are read again. If their partition is reassigned, the new owner also processes
 them, so a transaction that may contain their results must not commit. The broker cannot detect this case, so
 the consumer must.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -68,7 +70,7 @@ class Uncommitted:
 
     def missed_abort(self, at_s: float) -> None:
         """Record that a transaction aborted at `at_s` without rewinding this consumer. If the consumer had
-        read past its committed offsets by then, the next commit fails.
+        read past its committed offsets by then, the next transaction that commits its offsets fails.
         """
         # That commit would skip the records that the aborted transaction had processed.
         if any(span.start < span.end and span.since_s <= at_s for span in self._spans.values()):

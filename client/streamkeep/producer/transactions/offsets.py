@@ -75,7 +75,7 @@ class NamedConsumers:
         self._consumers[consumer] = None
 
     def rewind(self) -> None:
-        """Rewind all consumers after an abort."""
+        """Rewind all consumers to their first uncommitted records, after a transaction was aborted."""
         self._aborted_at_s = self._clock.monotonic()
         for consumer in list(self._consumers):
             consumer.rewind()
@@ -110,7 +110,9 @@ def _note_missed_abort(consumer: Member, at_s: float) -> None:
 
 
 class TransactionOffsets:
-    """Collects offsets while the transaction is open, and sends them when it commits."""
+    """The offsets that one transaction commits for one consumer. They are collected while the transaction is
+    open, and sent to the group coordinator just before the commit.
+    """
 
     def __init__(self, consumer: Member, *, began_s: float) -> None:
         self.consumer = consumer

@@ -28,7 +28,7 @@ class TransactionalSender(Sender):
     """A sender that fails the whole transaction as soon as one batch fails."""
 
     failure: StreamkeepError | None = None
-    """Why the current transaction cannot be committed."""
+    """Why the current transaction cannot be committed, or None if nothing has failed."""
     _epoch = 0
 
     def begin(self, ticket: TransactionTicket) -> None:
@@ -40,7 +40,9 @@ class TransactionalSender(Sender):
             queue.sequencer.restart(self._epoch)
 
     def fail_transaction(self, error: StreamkeepError) -> None:
-        """Discard the transaction's remaining batches. The first error is kept as the cause."""
+        """Mark the transaction as failed and discard its remaining batches. If it has already failed, the
+        earlier error remains the cause.
+        """
         self.failure = self.failure or error
         self._discard_all()
 
@@ -53,7 +55,7 @@ class TransactionalSender(Sender):
     def _offer(self, queue: PartitionQueue) -> None:
         if self.failure is None:
             super()._offer(queue)
-        else:  # Not at once: the caller may still be filling the batch.
+        else:  # Discard later, because the caller may still be filling the batch.
             asyncio.get_running_loop().call_soon(self._discard, queue)
 
     def _renumber(self, sent: Sent, error: StreamkeepError) -> bool:
@@ -63,8 +65,8 @@ class TransactionalSender(Sender):
 
     def _fail(self, queue: PartitionQueue, batches: list[Batch], error: StreamkeepError) -> None:
         if isinstance(error, ProducerFencedError):
-            # A partition sees only a stale epoch, which a timeout also causes. The transaction's host knows
-            # the reason.
+            # The partition leader sees only a stale epoch, which a transaction timeout also causes. Only the
+            # transaction coordinator knows whether this producer was really fenced.
             error = TransactionAbortedError(
                 f"the transaction was aborted by the broker that coordinates it: {error.message}"
             )

@@ -126,8 +126,8 @@ class TransactionSession:
         self._tied_members[member.group] = member.member_id
 
     async def tie(self, member: GroupMember) -> None:
-        """Ask the group to abort this producer's transaction if the group removes `member`. A failure is only
-        logged.
+        """Ask the group coordinator to abort this producer's transaction if it removes `member` from the
+        group. If the request fails, the error is only logged.
         """
         # This only saves the partitions' next owners from waiting for the transaction to time out. A removed
         # member's commit is refused anyway.

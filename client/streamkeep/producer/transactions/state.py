@@ -1,9 +1,9 @@
-"""One transaction from its producer's side, from its beginning to its outcome.
+"""The producer's state machine for one transaction, from its beginning to its outcome.
 
     OPEN --commit--> FLUSHING --all acknowledged--> IN_DOUBT --answer--> COMMITTED or ABORTED
 
-Until the commit is sent, the producer can abort on its own, since only the producer ever commits. After that,
-only the broker that hosts the transactional id knows the outcome.
+Until the commit is sent, the producer can treat the transaction as aborted without asking a broker, since
+only the producer ever commits. After that, only the transaction coordinator knows the outcome.
 """
 
 from __future__ import annotations
