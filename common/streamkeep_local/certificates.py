@@ -1,4 +1,4 @@
-"""A certificate authority in a directory, for clusters on this machine."""
+"""A minimal certificate authority that issues the TLS certificates of a local development cluster."""
 
 from __future__ import annotations
 
@@ -31,7 +31,9 @@ _SIGNS_CERTIFICATES: Final = x509.KeyUsage(
 
 
 class Authority:
-    """The certificate authority in `folder`, created if missing. Only the owner may read its files."""
+    """A certificate authority whose key and certificates are stored in `folder`. It is created if it does not
+    exist. Only the owner may read its files.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -47,8 +49,8 @@ class Authority:
     def issue(
         self, name: str, *, names: Sequence[x509.GeneralName] = (), lifetime: timedelta = LIFETIME
     ) -> tuple[Path, Path]:
-        """Issue a certificate with common name `name` and alternative names `names`, as NAME.crt and
-        NAME.key.
+        """Issue a certificate with the common name `name` and the alternative names `names`. Write it to
+        NAME.crt and its key to NAME.key, and return these two paths.
         """
         key = ec.generate_private_key(ec.SECP256R1())
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())

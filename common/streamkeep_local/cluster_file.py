@@ -1,4 +1,5 @@
-"""The file that records a development cluster's processes. Pure.
+"""The format of `dev.json`, the file that lists a development cluster's processes. This module performs no
+I/O.
 
 A process is identified by pid, start time and boot id, so that a reused pid is never mistaken for it.
 """
@@ -25,7 +26,7 @@ class ProcessState(Enum):
     PAUSED = "paused"
     DEAD = "dead"
     STOPPED = "stopped"
-    """The process was stopped individually, on request."""
+    """The user stopped this one process, as opposed to DEAD, which means that it exited or was killed."""
 
 
 EXITED_STATES = (ProcessState.DEAD, ProcessState.STOPPED)
@@ -33,7 +34,7 @@ EXITED_STATES = (ProcessState.DEAD, ProcessState.STOPPED)
 
 @dataclass(frozen=True, slots=True)
 class ProcessRecord:
-    """One process of a development cluster. `pid` is 0 if it is not running.
+    """One process of a development cluster. `pid` is 0 if it has not been started or was stopped on request.
 
     `boot_id` identifies the machine's boot, and `start_ticks` is the process's start time in clock ticks
     since that boot, as in /proc. `arguments` are the arguments of the Python interpreter that runs it.
@@ -64,7 +65,7 @@ class ProcessRecord:
 
 
 class ClusterFileError(ValueError):
-    """The file is not one that this version can read."""
+    """The cluster file is damaged, or has a format that this release cannot read."""
 
 
 def encode(records: Sequence[ProcessRecord]) -> str:

@@ -15,7 +15,8 @@ KILL_WAIT_S = 5.0
 
 
 async def stop_processes(records: Iterable[ProcessRecord]) -> list[ProcessRecord]:
-    """Stop the processes and wait for them. Brokers go first, because they notify the coordinators.
+    """Stop the processes and wait for them to exit. Brokers are stopped first, because they notify the
+    coordinators as they shut down.
 
     Processes that have not exited STOP_GRACE_S after SIGTERM are killed and returned.
     """

@@ -5,12 +5,13 @@ from __future__ import annotations
 LOG = "; its log"
 """The words that introduce a log file's path in an error message, as in "...; its log is PATH".
 
-The message can be cut here if the file may no longer exist.
+`LocalClusterError.reason` drops the message from these words on, for cases where the file may no longer
+exist.
 """
 
 
 class LocalClusterError(Exception):
-    """An error whose message tells the user what to do."""
+    """A local cluster could not be started, stopped or inspected. The message is written for the user."""
 
     @property
     def reason(self) -> str:

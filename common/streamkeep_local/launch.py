@@ -22,7 +22,11 @@ _TAIL_BYTES = 4096
 
 @dataclass(frozen=True, slots=True)
 class Launched:
-    """A process that has not yet reported readiness. `log_start` is where its output begins in the log."""
+    """A server process that has been started but has not yet reported that it is ready.
+
+    `ready_fd` is the pipe on which it will report that, and `log_start` is the byte position at which its
+    output begins in its log file.
+    """
 
     record: ProcessRecord
     ready_fd: int

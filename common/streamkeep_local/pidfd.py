@@ -1,4 +1,6 @@
-"""pidfd system calls, for Python builds that lack them because of old kernel headers, such as conda's."""
+"""Wraps Linux's pidfd system calls. It calls them through ctypes on Python builds that lack them because they
+were compiled with old kernel headers, such as conda's.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Which processes a development cluster has, and with which options. Pure."""
+"""Decides which processes a development cluster has, and their ports, directories and command-line options.
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,9 @@ KAFKA_SETTINGS = {"listeners.kafka.protocol": "kafka", "kafka_auto_create_topics
 
 @dataclass(frozen=True, slots=True)
 class ServerPlan:
-    """One process to start. `address` is host:port, where port 0 means that no port is assigned yet."""
+    """One broker or coordinator process to start. `address` is host:port, where port 0 means that no port is
+    assigned yet.
+    """
 
     role: str
     id: int
@@ -91,7 +95,7 @@ class ClusterPlan:
         return [broker.kafka_port for broker in self.brokers]
 
     def with_kafka_ports(self, ports: Sequence[int | None]) -> ClusterPlan:
-        """Return a copy with this `kafka_port` for each broker."""
+        """Return a copy of the plan in which the brokers, in order, have these Kafka listener ports."""
         pairs = zip(self.brokers, ports, strict=True)
         return replace(self, brokers=[replace(broker, kafka_port=port) for broker, port in pairs])
 

@@ -14,7 +14,8 @@ from pathlib import Path
 from streamkeep_local.plan import ClusterPlan, ServerPlan
 
 PORT_ATTEMPTS = 3
-"""How many times to pick ports when another program binds one first."""
+"""How many times to try starting a cluster if another program binds one of its randomly picked ports first.
+"""
 
 _OUTGOING_PORTS = Path("/proc/sys/net/ipv4/ip_local_port_range")
 _LOWEST = 10_000
@@ -25,7 +26,8 @@ _MAX_DRAWS = 1_000
 
 
 def candidates(outgoing: str) -> range:
-    """Return the ports to pick from, which exclude those that the kernel uses for outgoing connections. Pure.
+    """Return the ports to pick from: those below the range that the kernel uses for outgoing connections. If
+    too few lie below it, return a fixed range that may overlap it.
 
     `outgoing` is the kernel's ephemeral port range, as the text "lowest highest".
     """
@@ -34,7 +36,9 @@ def candidates(outgoing: str) -> range:
 
 
 def settled(plan: ClusterPlan, rng: random.Random) -> ClusterPlan:
-    """Return the plan with a free port for each server that lacks one. Raises OSError if none is found."""
+    """Return a copy of the plan in which each unassigned port (0) is replaced by a free one. Raises OSError
+    if none is found.
+    """
     taken = set(plan.ports.values())
     plan = plan.with_ports({server.name: draw(taken, rng) for server in plan.servers if not server.port})
     return plan.with_kafka_ports([draw(taken, rng) if port == 0 else port for port in plan.kafka_ports])

@@ -24,7 +24,9 @@ _LOG_MODE = 0o644
 
 @dataclass(frozen=True, slots=True)
 class Spawned:
-    """A child just started; `ready_fd` is the reading end of its stdout."""
+    """A child process that has just been started. `ready_fd` is the reading end of its stdout, on which a
+    server reports that it is ready.
+    """
 
     pid: int
     ready_fd: int

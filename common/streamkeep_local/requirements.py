@@ -8,7 +8,9 @@ _SERVER_MODULES = ("grpc_health", "grpc_reflection", "prometheus_client", "re2",
 
 
 def missing_server_extra() -> str | None:
-    """Return a sentence that says what to install, or None if nothing is missing."""
+    """Return an error message that says what to install if a library of the `server` extra is missing, and
+    otherwise None.
+    """
     missing = [module for module in _SERVER_MODULES if find_spec(module) is None]
     if not missing:
         return None

@@ -1,4 +1,6 @@
-"""A secured cluster on this machine: TLS, certificates and passwords, ACLs, and the super user `admin`."""
+"""Configures a local cluster with TLS, authentication by certificate or password, ACLs, and the super user
+`admin`.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +58,9 @@ def secured(plan: ClusterPlan) -> ClusterPlan:
 
 
 def issue_certificates(data_dir: Path) -> None:
-    """Issue the certificates that are missing. Raises LocalClusterError."""
+    """Create the cluster's certificate authority and the certificates of its servers and admin user, unless
+    they exist. Raises LocalClusterError if the authority is damaged or `cryptography` is not installed.
+    """
     folder = tls_folder(data_dir)
     try:
         from streamkeep_local.certificates import LOOPBACK, Authority

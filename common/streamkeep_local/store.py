@@ -29,7 +29,9 @@ def default_data_dir() -> Path:
 
 
 class ClusterStore:
-    """The recorded state of the cluster in one data directory."""
+    """Reads and writes the files that record the processes and ports of the development cluster in one data
+    directory. With `listed`, the directory is also added to the user's registry of clusters.
+    """
 
     def __init__(self, data_dir: Path, *, listed: bool = True) -> None:
         self.data_dir = data_dir
@@ -38,7 +40,7 @@ class ClusterStore:
         self._listed = listed
 
     def read(self) -> list[ProcessRecord]:
-        """Return the cluster's recorded processes, of which there are none once it has been stopped.
+        """Return the cluster's recorded processes, or an empty list if the cluster has been stopped.
 
         Raises LocalClusterError if the file that lists them is unreadable.
         """
@@ -53,7 +55,7 @@ class ClusterStore:
             ) from error
 
     def write(self, records: Sequence[ProcessRecord]) -> None:
-        """Record these processes atomically."""
+        """Atomically replace the cluster's list of processes with `records`."""
         _write_atomically(self._file, encode(records))
         if self._listed:
             with suppress(OSError):  # without a writable home, --data-dir still finds the cluster
@@ -98,9 +100,9 @@ class ClusterStore:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Lock out other starts and stops in this directory.
+        """Hold a lock that prevents other processes from starting or stopping the cluster in this directory.
 
-        Raises LocalClusterError if one is in progress.
+        Raises LocalClusterError if another process holds it.
         """
         self.data_dir.mkdir(parents=True, exist_ok=True)
         with (self.data_dir / LOCK_FILE).open("w") as file:
@@ -145,6 +147,6 @@ def _target(pointer: Path) -> Path | None:
     """Return the data directory that a registry entry names, or None if it no longer has a cluster file."""
     try:
         path = Path(pointer.read_text())
-    except FileNotFoundError:  # its cluster was just ended
+    except FileNotFoundError:  # the cluster has just been stopped
         return None
     return path if (path / CLUSTER_FILE).exists() else None

@@ -1,6 +1,7 @@
 """Starts, monitors and stops the processes of a development cluster.
 
-It must not depend on commands or terminals: it takes a plan, and reports through callbacks and errors.
+This module must not depend on the command line or a terminal: it takes a `ClusterPlan`, and reports through
+callbacks and exceptions.
 """
 
 from __future__ import annotations
@@ -58,7 +59,11 @@ class Supervisor:
         return None if self.kafka_addresses else self._wanted_kafka_ports[0]
 
     async def start(self) -> None:
-        """Start all processes and wait until they are ready. On failure, stop those started and raise."""
+        """Start all processes and wait until they are ready. On failure, stop those that were started and
+        raise.
+
+        If another program binds a randomly picked port first, the start is retried with a new port.
+        """
         if (problem := missing_server_extra()) is not None:
             raise LocalClusterError(problem)
         drawn = {server.name for server in self._plan.servers if not server.port}
@@ -143,7 +148,8 @@ class Supervisor:
 
     async def stop(self) -> list[ProcessRecord]:
         """Stop the running processes and remove their records. Return those that had to be killed."""
-        # Prefer the records in memory: a full disk may have kept the last one from being written.
+        # The file has the latest record of a restarted process. The records in memory are used as well,
+        # because a full disk may have kept the last one from being written.
         known = {record.name: record for record in (*self.records, *self._store.read())}
         killed = await stop_processes(known.values())
         self._store.forget()

@@ -1,4 +1,4 @@
-"""Where a user's files are, by the XDG Base Directory Specification."""
+"""Locates the user's data and state directories, according to the XDG Base Directory Specification."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ from pathlib import Path
 
 
 def base_directory(variable: str, fallback: str) -> Path:
-    """Return the variable's value if it is absolute, as the specification requires, else ~/`fallback`."""
+    """Return the directory in the environment variable `variable`, or ~/`fallback` if the variable is unset
+    or, as the specification requires, if its path is relative.
+    """
     value = os.environ.get(variable, "")
     return Path(value) if value.startswith("/") else _home() / fallback
 
 
 def _home() -> Path:
-    """Return the user's home directory, or `/` if there is none, as for unknown users in containers."""
+    """Return the user's home directory, or `/` if it is unknown, as it can be in a container."""
     try:
         return Path.home()
     except RuntimeError:

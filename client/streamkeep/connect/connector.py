@@ -28,8 +28,10 @@ class Connector:
 
     context: Context
     identity_settings: ClassVar[Sequence[str]] = ()
-    """The settings from which `streamctl connect run` derives a name for a connector that is defined on the
-    command line. By default, all settings but secrets."""
+    """The names of the settings that identify a connector that is defined on the command line, without a
+    file. `streamctl connect run` derives the connector's name from their values. If empty, all settings
+    except secrets are used.
+    """
 
     async def open(self) -> None:
         """Acquire connections before reading or writing. By the time a source is opened, any earlier task
@@ -57,9 +59,9 @@ class Source(Connector, ABC, Generic[OffsetT]):
     """
 
     parallel_parts: ClassVar[int | None] = None
-    """How many parts one task reads at a time. A part is a unit of the source with its own offset, as listed
-    by the `parts` method. Do not set this if reading a part never ends, because the waiting parts would never
-    be read."""
+    """The maximum number of parts (see the `parts` method) that one task reads at a time. Do not set this if
+    reading a part never ends, because the waiting parts would never be read.
+    """
     incremental_offsets: ClassVar[bool] = False
     """Set this if the source's offset is a large dict, to store only the entries that change.
 
@@ -69,7 +71,9 @@ class Source(Connector, ABC, Generic[OffsetT]):
 
     async def parts(self) -> Sequence[str]:
         """Return the names of the parts: the units of input that can be read independently, each with its own
-        offset. Called without `open`, and again every `poll_interval_s`."""
+        offset, like source partitions in Kafka Connect. Called without `open`, and again every
+        `poll_interval_s`.
+        """
         return [""]
 
     @abstractmethod
@@ -85,8 +89,8 @@ class Source(Connector, ABC, Generic[OffsetT]):
         """Called after everything up to `offset` has been committed, so that the source can, for example,
         acknowledge it to the external system.
 
-        There is one call for each transaction, while `read` is running or after it has returned. A crash can
-        skip the call.
+        It is called once for each committed transaction, while `read` is running or after it has returned. A
+        crash can skip the call.
         """
 
     async def initial_topics(self) -> Sequence[str]:

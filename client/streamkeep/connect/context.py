@@ -33,10 +33,13 @@ class Context:
     """A source's unread backlog, in any unit, which the source sets itself. If there is lag but no commit for
     a minute, the task's status becomes "stalled"."""
     policy: Policy = UNRESTRICTED
-    """The worker's restrictions. Call `check_code(program)` or `checked_file(path)` before using a program or
-    path that a setting names."""
+    """The worker's restrictions on what connectors may run and access. Call `check_code(program)` or
+    `checked_file(path)` before using a program or path that a setting names.
+    """
     routed: Callable[[str], str] = str
-    """A function that maps a source's topic name to the final name, after any renaming by transforms."""
+    """A function that maps a topic name to the name that it has after the connector's `route` transforms. It
+    does not apply custom transforms.
+    """
     topics: tuple[str, ...] = ()
     """The topics that the sink subscribes to. Empty if a custom transform might rename topics."""
     topic_pattern: str = ""

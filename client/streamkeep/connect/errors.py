@@ -6,8 +6,8 @@ from __future__ import annotations
 
 
 class Rejected(Exception):
-    """Raised by a sink for records that can never be written. They go to the dead-letter topic, and the call
-    is repeated without them.
+    """Raised by a sink or a transform for records that can never be written. They go to the dead-letter
+    topic, and the sink is called again without them.
 
     `indexes` are their positions in the list that the sink was given. Without indexes, the runtime finds the
     records by bisecting the list.

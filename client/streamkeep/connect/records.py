@@ -14,7 +14,8 @@ OffsetT = TypeVar("OffsetT")
 class Record:
     """A record that a source yields or a sink receives. A value of None is a tombstone. For a sink,
     `timestamp_ms`, `partition` and `offset` are filled in. For a source, the timestamp defaults to the
-    current time, and the key chooses the partition."""
+    current time, and the key chooses the partition unless `partition` is set.
+    """
 
     topic: str
     value: bytes | None
@@ -39,11 +40,12 @@ class Batch(Generic[OffsetT]):
     The offset is any JSON value up to 512 KiB. `rejected` lists unreadable input for the dead-letter topic,
     each item with the reason.
 
-    A `partial` batch has its offset ignored, and is committed with the next non-partial batch. That batch
-    must follow within `transaction_timeout_s`.
+    A `partial` batch is committed together with the next non-partial batch, which must follow within
+    `transaction_timeout_s`. Its offset is ignored, unless the source has `incremental_offsets`, in which case
+    its changes are stored too.
 
-    Committing records with a new offset resets the task's retry count and backoff, unless the batch sets
-    `is_preliminary`.
+    Committing records with a new offset resets the task's retry count and backoff. Set `is_preliminary` to
+    prevent that for a batch that only leads up to the work that may keep failing.
     """
 
     records: Sequence[Record]

@@ -1,4 +1,6 @@
-"""Runs connectors in tests. A definition is a dict with the content of a connector's TOML file."""
+"""Helpers for running connectors in tests. Each takes a connector's definition as a dict with the content of
+its TOML file.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,9 @@ class Run:
         return self._task.statuses()
 
     async def wait_for(self, state: str, *, timeout_s: float = 30) -> Status:
-        """Wait for the first status in this state and return it. Raises AssertionError on timeout."""
+        """Wait until one of the connector's statuses has the given state, and return that status. Raises
+        AssertionError on timeout, or as soon as the connector has failed permanently.
+        """
         deadline_s = self._clock.monotonic() + timeout_s
         while not (found := [each for each in self.statuses if each.state == state]):
             if self._clock.monotonic() > deadline_s or all(each.state == "refused" for each in self.statuses):
@@ -72,7 +76,7 @@ async def running(bootstrap: str, definition: Mapping[str, object]) -> AsyncIter
 
 
 async def check(bootstrap: str, definition: Mapping[str, object]) -> None:
-    """Check the settings and call the connector's `check`."""
+    """Validate the connector's settings and call its `check` method, as `streamctl connect check` does."""
     async with Client(bootstrap) as client, open_control(client) as log:
         runtime = check_runtime(log, parse_definition(definition))
         await runtime.factory().create(runtime.context()).check()
@@ -97,7 +101,8 @@ async def kill_at_every_await(
     `await` is left. An `await` is identified by its call stack and by how often the round has reached it, so
     none is skipped if timing differs between rounds.
 
-    `scenario` prepares fresh input, yields a definition with a fresh name, and then asserts the outcome.
+    `scenario` returns an async context manager, which is entered once per round. It must prepare fresh input,
+    yield a connector definition with a fresh name, and then assert the outcome.
 
     A killed task loses its connection first, so it can neither commit, abort nor leave its group. It is then
     cancelled to free its resources: unlike after SIGKILL, the connector's `finally` blocks run.
@@ -177,7 +182,8 @@ class _Killer:
                     main.result()
         finally:
             self._is_unwinding = True
-            # Without a connection, aborting and leaving the group end only by their timeouts.
+            # Without a connection, the task's attempts to abort and to leave its group can only time out, so
+            # they finish in the background.
             unwinding = start_task(stop_tasks(*self._tasks))
             self._leftovers.push_async_callback(asyncio.wait, [unwinding])
             await asyncio.wait([unwinding], timeout=_UNWIND_S)

@@ -1,7 +1,8 @@
 """Parses dates and times for all connectors and transforms. See docs/guides/connect-times.md. No I/O.
 
-Error messages have no subject, because the caller puts one in front, such as the field's name. They do not
-quote the value, so that records rejected for the same cause have the same message.
+Error messages begin with a verb, as in "is not a time", because the caller puts a subject in front, such as
+the field's name. They do not quote the value, so that records rejected for the same cause have the same
+message.
 """
 
 from __future__ import annotations
@@ -89,7 +90,8 @@ def read_instant(value: object, time_format: str | None = None) -> datetime:
 def read_date(value: object, time_format: str | None = None) -> date:
     """Parse a date, or a date with a time, and return the date as written.
 
-    Raises TimeError if the date is ambiguous, because the time falls on another day in UTC.
+    Raises TimeError if the date is ambiguous, because the time falls on another day in UTC. The date as
+    written is still used if the time is midnight or the value matches a `strptime` format in `time_format`.
     """
     # Midnight is how many programs write a plain date, so it is not ambiguous.
     moment = read_time(value, time_format)
@@ -146,7 +148,7 @@ def format_of(formats: TimeFormats, field: str) -> str | None:
 
 
 def check_formats(formats: TimeFormats) -> None:
-    """Raises ValueError if a `time_format` setting is invalid."""
+    """Raise ValueError if a `time_format` setting is invalid."""
     for each in formats.values() if isinstance(formats, dict) else [formats]:
         if each is not None and each not in _NANOSECONDS_IN and (not has_year(each) or "%Z" in each):
             raise ValueError(
@@ -156,7 +158,7 @@ def check_formats(formats: TimeFormats) -> None:
 
 
 def has_year(pattern: str) -> bool:
-    """Whether this is a valid `strptime` format that includes the year."""
+    """Return whether `pattern` is a valid `strptime` format that includes the year."""
     example = datetime(2024, 3, 25, tzinfo=UTC)
     try:
         return datetime.strptime(example.strftime(pattern), pattern).year == example.year

@@ -59,8 +59,9 @@ class PydanticSerializer(Generic[B]):
         return self._model.model_validate_json(text)
 
     def _of_model(self) -> Shape:
-        """Return a cached description of how the model's JSON output differs from the JSON that it
-        accepts."""
+        """Return a cached description of how the JSON that the model writes differs from the JSON that it
+        accepts.
+        """
         # Built on first use, because the model may refer to models that are defined after it.
         if self._shape is None:
             self._model.model_rebuild()

@@ -103,7 +103,9 @@ class Sample:
         """The largest number of digits after the decimal point, by field."""
 
     def add(self, keys: Iterable[bytes | None], values: Iterable[bytes | None]) -> None:
-        """Add records. A value that is not a JSON object contributes no fields."""
+        """Add the keys and values of records to the sample. A value that is not a JSON object contributes no
+        fields.
+        """
         present = list(filter(None, values))
         for name, column in (("_key", filter(None, keys)), ("_value", present)):
             if not self._bytes_types[name] and not all(map(_is_utf8, column)):
@@ -138,7 +140,9 @@ class Sample:
                 )
 
     def columns(self) -> Columns:
-        """Return the fields in the order in which they first appeared, followed by RECORD_COLUMNS."""
+        """Return the table's columns: the JSON fields in the order in which they first appeared, the declared
+        fields that never appeared, and then RECORD_COLUMNS.
+        """
         self._warn_of_wrong_case()
         inferred = {name: _inferred_type(kinds, self._scales[name]) for name, kinds in self._kinds.items()}
         types = inferred | self._declared
@@ -177,8 +181,8 @@ def fitting_type(value: Any) -> str:
 
 
 def _kind(value: Any) -> str:
-    """Return the narrowest column type that holds a JSON value exactly. A number that does not fit 64 bits is
-    "decimal", and NaN or an infinity is "non-finite".
+    """Return the narrowest column type that holds a JSON value exactly. A number that fits neither a 64-bit
+    integer nor a double is "decimal", and NaN or an infinity is "non-finite".
     """
     if (kind := kind_of(value)) != "text":
         return kind

@@ -46,7 +46,7 @@ _PARSE_ERRORS = (ValueError, msgspec.DecodeError, RecursionError, ArithmeticErro
 
 
 class ColumnError(ValueError):
-    """A record does not fit the columns of its table.
+    """Raised when a record does not fit the columns of its table.
 
     `field` is the name of the column that does not fit: a JSON field's name, "_key" or "_value". It is empty
     if the value cannot be parsed at all. `problem` is the error message without its advice on how to fix it.
@@ -166,8 +166,8 @@ class Decoder:
         return pa.array(self._each(values, bytes.decode, column.name, "UTF-8 text"), column.type)
 
     def _each(self, values: list[Any], convert: Callable[[Any], Any], field: str, wanted: str) -> list[Any]:
-        """Convert the values that are not None. One that cannot be converted is recorded as an error and
-        becomes None.
+        """Apply `convert` to the values that are not None. A value that cannot be converted becomes None, and
+        is recorded as an error in `field`. `wanted` names the expected type, for the error message.
         """
         converted: list[Any] = []
         for value in values:

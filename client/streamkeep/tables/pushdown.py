@@ -19,11 +19,13 @@ from streamkeep.tables.columns import TIMESTAMP
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 
 POSITIONS = pa.schema({"_partition": pa.int32(), "_offset": pa.int64(), "_timestamp": TIMESTAMP})
-"""The columns for which a query's filter can reduce the records that are fetched."""
+"""The columns whose conditions in a query's filter can be pushed down, so that fewer records are fetched."""
 
 
 class Predicate:
-    """A filter on the rows of a table, and what it implies about the records that must be read."""
+    """A query's filter on a topic's table. It works out which partitions, offsets and timestamps can match,
+    so that other records need not be read.
+    """
 
     def __init__(self, schema: pa.Schema, expression: ds.Expression) -> None:
         self._schema = schema

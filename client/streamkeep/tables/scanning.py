@@ -26,11 +26,12 @@ _POLL_MS = 50
 
 @dataclass(slots=True)
 class ScanStats:
-    """Totals over all reads of a table. Another thread may watch them to show progress.
+    """Totals over all reads of a `TopicTable`. Another thread may watch them to show progress.
 
-    `offsets_planned` is the number of offsets that the reads cover, and `offsets_skipped` the number that
-    pushdown has excluded. `records_nulled` counts the records that `on_error="null"` has changed. Records
-    that were fetched only to infer the types count in `records_sampled`.
+    `offsets_planned` is the number of offsets that the reads cover, and `offsets_skipped` the number that a
+    query's filter has ruled out without fetching them. `records_nulled` counts the records that
+    `on_error="null"` has changed. Records that were fetched only to infer the types count in
+    `records_sampled`.
     """
 
     records_read: int = 0
@@ -64,7 +65,7 @@ class HeldRecords:
 
 class RangeReader:
     """Reads the committed records in given offset ranges, without a consumer group. Each read has its own
-    consumer, so several reads may run at once.
+    consumer, so several reads may run concurrently.
     """
 
     def __init__(self, stall_timeout_ms: int, cancel: threading.Event | None) -> None:
@@ -116,7 +117,9 @@ class RangeReader:
         return HeldRecords(ranges, held), sum(map(len, held))
 
     def sample(self, client: Client, ranges: Ranges) -> list[ConsumedBatch]:
-        """Return the first and the last records of each range, sorted by partition and offset."""
+        """Return a sample for inferring column types: up to SAMPLE_RECORDS records from the start and from
+        the end of each range, sorted by partition and offset.
+        """
         ranges = {partition: offsets for partition, offsets in ranges.items() if offsets}
         share_bytes = SAMPLE_BYTES // (2 * len(ranges) or 1)
         batches = self._first_records(client, ranges, share_bytes)

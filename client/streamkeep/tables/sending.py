@@ -46,9 +46,10 @@ def send_table(
 
     `key` names the column whose value is the record's key, or several columns, which make a JSON object.
     `timestamp` names the column with the record's time. They default to `_key` and `_timestamp`, if the table
-    has them, and `_headers` becomes the headers. These columns, `_partition`, `_offset` and `_value` are left
-    out of the JSON. Times become ISO 8601, NaN becomes null, and decimals keep their digits. The values
-    of a `TopicTable` are sent unchanged, so they keep the fields that have no column.
+    has them, and `_headers` becomes the headers. The columns `_key`, `_timestamp`, `_headers`, `_partition`,
+    `_offset` and `_value` are left out of the JSON; other key and timestamp columns stay in it. Times become
+    ISO 8601, NaN becomes null, and decimals keep their digits. The values of a `TopicTable` are sent
+    unchanged, so they keep the fields that have no column.
 
     The producer must not have serializers. Raises ValueError for a row that cannot be sent, and the error of
     the first delivery that fails. Earlier rows may have been stored by then; pass a transaction to send all
@@ -97,7 +98,7 @@ async def send_table_async(
 
 @dataclass(frozen=True, slots=True)
 class _Chunk:
-    """The arguments of one `send_many`."""
+    """A chunk of encoded rows, as the arguments for one call of the producer's `send_many`."""
 
     values: list[bytes | None]
     options: dict[str, Any]
@@ -122,7 +123,7 @@ class _Encoder:
         self._fields = [
             name for name in names if name not in RECORD_COLUMNS and not _UNNAMED_INDEX.match(name)
         ]
-        if isinstance(table, TopicTable):  # Its columns lack the fields that its sample missed.
+        if isinstance(table, TopicTable):  # Send `_value`, because it may have fields that lack a column.
             self._fields = []
         if not self._fields and "_value" not in names:
             raise ValueError("the table has no columns to send")
@@ -152,8 +153,9 @@ class _Encoder:
     def _values(self, batch: pa.RecordBatch) -> list[bytes | None]:
         """Encode each row's fields as a JSON record value.
 
-        Two special cases allow a `TopicTable` to be copied to another topic. A table without field columns
-        sends its `_value` column. A row whose `_value` and fields are all null becomes a tombstone.
+        Two special cases allow a topic that was read as a table to be copied to another topic. A
+        `TopicTable`, or a table without field columns, sends its `_value` column. A row whose `_value` and
+        fields are all null becomes a tombstone.
         """
         if not self._fields:
             return list(map(as_bytes, _column(batch, "_value")))

@@ -114,20 +114,20 @@ class TopicTable:
 
     @property
     def stats(self) -> ScanStats:
-        """How much has been read so far."""
+        """The numbers of records and offsets that have been read from this table so far."""
         return self._stats
 
     @property
     def failure(self) -> Exception | None:
-        """The exception that last ended a read. It is kept because the libraries that read the table pass on
-        only its message.
+        """The exception that last ended a read, or None. pandas, Polars and DuckDB pass on only an
+        exception's message, so this is the way to get the original.
         """
         return self._failure
 
     @property
     def is_narrow(self) -> bool:
-        """Whether the columns were inferred only from the part of the topic that queries were expected to
-        read. If so, other records may have fields that the table lacks.
+        """Whether the columns were inferred only from the records that `expected_filter` selects. If so,
+        other records may have fields that the table lacks.
         """
         return self._held is not None and self._held.ranges != self._ranges
 
@@ -158,7 +158,8 @@ class TopicTable:
         log, tombstone = f"{name} (log)", quoted(TOMBSTONE.name)
         scan = partial(self._scan, reads_on=self._may_lose_values)
         connection.register(log, PushdownDataset(self.schema.append(TOMBSTONE), scan))
-        # As a window, so that DuckDB can spill it to disk, and knows which filters may be pushed below it.
+        # A window function finds each key's last record, because DuckDB can spill it to disk, and knows which
+        # filters may be pushed below it.
         connection.execute(
             f"create or replace temporary view {quoted(name)} as select * exclude ({tombstone}) "  # noqa: S608
             f"from {quoted(log)} where _key is not null "
@@ -256,7 +257,7 @@ class TopicTable:
         self._count(offsets_planned=_size(ranges))
         if self._held is not None and self._held.covers(ranges):
             arrivals = self._held.read(ranges)
-            with self._stats_lock:  # So that a record that is fetched once is counted once.
+            with self._stats_lock:  # Count a record that was fetched for the sample as read, not as both.
                 reused = min(self._unread_held, sum(len(part) for (part,) in self._held.read(ranges)))
                 self._unread_held -= reused
                 self._stats.records_sampled -= reused

@@ -25,8 +25,10 @@ from streamkeep_common.limits import KIB, MAX_TRANSACTIONAL_ID
 MAX_OFFSET_BYTES = 512 * KIB
 
 OffsetKey = tuple[str, ...]
-"""Identifies a stored source offset: `(source partition,)`, or `(source partition, dict key)` for one entry
-of a dict offset.
+"""Identifies one of a connector's values in the offsets topic.
+
+A source uses `(part,)`, where a part is like a source partition in Kafka Connect, or `(part, dict key)` for
+one entry of a dict offset. A sink uses other keys for backups of its offsets and settings.
 """
 
 

@@ -35,9 +35,10 @@ def new_id(log: ControlLog) -> str:
 async def register(
     log: ControlLog, definition: Definition, *, runner: str = "", has_delete_hook: bool = True
 ) -> Entry:
-    """Create or update a connector, and return its record in the control topic.
+    """Create or update a connector, and return its record in the control topic. An existing connector keeps
+    its id and offsets.
 
-    An existing connector keeps its id and offsets.
+    `runner` names the `streamctl connect run` process that runs the connector, or is empty if workers run it.
     """
     old = log.state.entry(definition.name)
     new = Entry(id=new_id(log), definition=definition, runner=runner, has_delete_hook=has_delete_hook)

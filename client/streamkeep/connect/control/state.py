@@ -36,8 +36,9 @@ class TaskId(NamedTuple):
 
 
 class Entry(Struct, frozen=True, kw_only=True):
-    """A connector's definition and desired state. Every change increments `version`, which restarts its
-    tasks."""
+    """The control topic's record of one connector: its definition and desired state (`wanted`). Every change
+    increments `version`, which restarts the connector's tasks.
+    """
 
     id: str
     definition: Definition
@@ -112,7 +113,7 @@ class Report(Struct, frozen=True, kw_only=True):
     statuses: list[Status] = []
     pid: int | None = None
     released: bool = False
-    """Whether the worker has stopped the task, so that it can be assigned to another."""
+    """Whether the worker has stopped the task, so that the task can be assigned to another worker."""
 
 
 class ControlState:

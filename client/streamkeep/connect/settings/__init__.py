@@ -1,4 +1,4 @@
-"""Turns a connector's TOML file into an instance of its class."""
+"""Loads and validates a connector's TOML file, and creates the connector from it."""
 
 from importlib.util import find_spec
 

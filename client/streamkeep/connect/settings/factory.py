@@ -48,7 +48,9 @@ class Factory:
         return self.kind.delete is not Connector.delete
 
     def check_storable(self) -> None:
-        """Raises Refused if storing the definition would disclose a secret."""
+        """Raise Refused if the definition has a secret written out in it, which storing the definition in the
+        control topic would disclose.
+        """
         for name, value in self.definition.config.items():
             is_literal = any(text and not has_reference(text) for text in strings_in(value))
             if has_literal_password(value) or (is_literal and self.settings[name].is_secret):

@@ -66,7 +66,10 @@ def check_names(kind: type, values: Mapping[str, object]) -> None:
 
 
 def build(kind: type[T], values: Mapping[str, object], *, from_text: Iterable[str] = ()) -> T:
-    """Create the dataclass `kind` from settings. Raises Refused, naming the setting, if one is invalid."""
+    """Create the dataclass `kind` from settings. Raises Refused, naming the setting, if one is invalid.
+
+    For the settings named in `from_text`, strings such as "5" are also accepted as numbers and booleans.
+    """
     check_names(kind, values)
     settings, texts = settings_of(kind), set(from_text)
     arguments = {name: settings[name].convert(each, from_text=name in texts) for name, each in values.items()}
@@ -80,7 +83,7 @@ def suggestion(name: str, known: Iterable[str]) -> str:
     names = sorted(known)
     if close := get_close_matches(name, names, n=1):
         return f"; did you mean '{close[0]}'?"
-    return f"; expected one of{', '.join(names)}" if names else ""
+    return f"; expected one of {', '.join(names)}" if names else ""
 
 
 def help_of(kind: type) -> dict[str, str]:

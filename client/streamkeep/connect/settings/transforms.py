@@ -169,7 +169,7 @@ def _load(given: str | dict[str, Any], policy: Policy) -> Transform:
     elif settings:
         raise Refused(f"transform {name} takes no settings, as it is not a dataclass")
     if not callable(found) or inspect.iscoroutinefunction(found):
-        raise Refused(f"transform {name} must be a regular function, not an async one")
+        raise Refused(f"transform {name} must be a function or other callable, and must not be async")
     return found
 
 

@@ -14,8 +14,9 @@ from streamkeep.connect.tasks.runtime import may_blame_record
 from streamkeep.connect.tasks.sink_consumer import offset_of
 
 TRIES = 3
-"""How many times a sink's call must fail with an error other than Rejected before the records are assumed to
-be the cause."""
+"""How many times a sink's call must fail with an error other than Rejected before the runtime assumes that a
+record is the cause, and starts to look for it.
+"""
 
 
 class Bisector:

@@ -45,7 +45,9 @@ class Checkpoints:
         }
 
     async def send(self, producer: Producer, partition: Partition, checkpoint: Checkpoint) -> Deliveries:
-        """Back up `checkpoint`, the sink's committed offset for `partition`, and delete the older backups."""
+        """Back up `checkpoint`, the sink's committed offset for `partition`, and delete the older backups
+        that `read` found for that partition.
+        """
         key = (_PREFIX, *map(str, partition), self._run_id)
         replaced = dict.fromkeys(self._found.pop(partition, {}).keys() - {key})
         return await self._store.send(producer, {key: msgspec.to_builtins(checkpoint), **replaced})

@@ -16,8 +16,9 @@ _logger = get_logger(__name__)
 
 STALL_S = 60.0
 SETTLE_S = 3.0
-"""How long a task that restarted after a failure must run without error before its state changes from
-"retrying" to "running", if it has nothing to write."""
+"""How long a task that restarted after a failure must have been open before it is shown as "running" rather
+than "retrying", if it has nothing to write.
+"""
 RETRY = RetryPolicy(first_wait_ms=500, max_wait_ms=30_000)
 MAX_TEXT = 4_000
 _MAX_RETRY_AFTER_S = 3_600.0
@@ -58,9 +59,10 @@ class Progress:
             self._enter("running")
 
     def committed(self, *, has_advanced: bool) -> None:
-        """Note that the task has committed, and reset its retry count and backoff if it has recovered.
+        """Record that the task has committed, and reset its retry count and backoff if it has recovered from
+        its last failure.
 
-        `has_advanced` says whether the commit made progress.
+        `has_advanced` says whether the commit shows that the task has got past whatever made it fail.
         """
         # A commit alone proves nothing: a task stuck on one record may commit the same offset every time.
         if has_advanced or not self.attempts or self._has_recovered():
@@ -114,7 +116,8 @@ class Progress:
         )
 
     def _has_recovered(self) -> bool:
-        # With `once`, attempts that fail only after a long time must count too, or the run would never end.
+        # With `--once`, an attempt that fails after a long time must still count towards the attempt limit,
+        # or the task would be retried forever.
         return self._open_for_s() >= STALL_S and not self.context.once
 
     def _open_for_s(self) -> float:

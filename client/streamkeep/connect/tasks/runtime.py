@@ -25,7 +25,7 @@ Spawn: TypeAlias = Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]
 FINISH_S = 3.0
 """How long a stopping task waits for a write in progress."""
 STOP_S = 5.0
-"""How long a task may take to stop before it is forced to."""
+"""How long a task may take to stop before it is cancelled again or its process is killed."""
 
 _NOT_CAUSED_BY_RECORDS = (Refused, Unavailable, OSError, MemoryError, StreamkeepError)
 _PERMANENT = (Refused, Rejected, InvalidSettingError, UnknownSettingError)
@@ -37,8 +37,10 @@ _stopping: WeakSet[asyncio.Task[None]] = WeakSet()
 
 @dataclass(frozen=True, kw_only=True)
 class Job:
-    """The description of a task to run. `number` is its index among the connector's tasks, and `policy`
-    limits the code, environment variables and folders that it may use."""
+    """The description of a task to run. `id` is the connector's id, and `number` is the task's index among
+    the connector's tasks. `policy` limits the code, environment variables and folders that it may use. With
+    `once`, the task ends when it has processed all available input.
+    """
 
     id: str
     definition: Definition

@@ -152,9 +152,11 @@ class SinkRun:
     async def _find_start(
         self, buffer: PartitionBuffer, committed: CommittedOffset | None, fallback: Checkpoint
     ) -> None:
-        """Find the offset at which to resume a newly assigned partition, and commit it immediately. With a
-        committed offset, the group's lag is visible, and the sink can notice if retention deletes records
-        that it has not read.
+        """Find the offset at which to resume a newly assigned partition, set it in `buffer`, and commit it
+        immediately. `fallback` is used if the connector has no committed or stored offset for the partition.
+
+        With a committed offset, the group's lag is visible, and the sink can notice if retention deletes
+        records that it has not read.
         """
         offset, metadata = fallback
         if isinstance(self._writer.sink, TransactionalSink):
@@ -176,7 +178,8 @@ class SinkRun:
             copied = await self._checkpoints.send(
                 self._producer, buffer.partition, Checkpoint(offset, metadata)
             )
-            if metadata.until is not None:  # Losing any other backup repeats just one range.
+            # Wait only for the backup of a write plan. Losing any other backup repeats just one range.
+            if metadata.until is not None:
                 await copied
 
     async def _write_due(self, limits: Batching) -> None:
@@ -223,11 +226,12 @@ class SinkRun:
 
 
 async def _store_layout(runtime: Runtime, factory: Factory) -> str:
-    """Save the sink settings and transforms that determine its files' names and contents. Return their hash.
+    """Save the sink settings and transforms that determine the names and contents of its files in the offsets
+    topic, and return their hash.
 
     After a crash, the hash is used to look them up and repeat the interrupted write.
     """
-    # Secrets are saved only as placeholders.
+    # References such as `${env:NAME}` are saved unresolved, so no secret is stored.
     names, definition = _layout_settings(factory), factory.definition
     config = {name: value for name, value in definition.config.items() if name in names}
     layout = {"config": config, "transform": definition.transform}

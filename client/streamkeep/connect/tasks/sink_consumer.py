@@ -27,8 +27,10 @@ _RECORD_OVERHEAD_BYTES = 250
 
 
 class SinkMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The metadata that a sink commits with an offset. If `until` is set, the sink has begun to write the
-    records from the committed offset up to `until`, and must repeat exactly that range after a crash.
+    """The metadata that a sink commits with an offset. `id` is the connector's id.
+
+    If `until` is set, the sink has begun to write the records from the committed offset up to `until`, and
+    must repeat exactly that range after a crash. `layout` is then the hash of the settings to repeat it with.
     """
 
     id: str
@@ -50,9 +52,9 @@ class PartitionBuffer:
         """
         self.start = self.end = self.bytes = 0
         self.plan: SinkMetadata | None = None
-        """Describes the offset range that an earlier task left half written, or is None.
+        """The committed metadata of a write that an earlier task began but did not finish, or None.
 
-        Exactly that range must be written again first.
+        That write must be repeated first, with exactly the same range of offsets.
         """
         self.records: list[Record] = []
         self.since_s = 0.0
@@ -69,8 +71,10 @@ class PartitionBuffer:
         self.bytes += size_of(records)
 
     def due(self, limits: Batching, now_s: float, *, forced: bool) -> Range | None:
-        """Return the range of offsets that should be written to the sink now, or None to keep buffering. The
-        range may contain only transaction markers. It is still returned, so that the committed offset moves
+        """Return the range of offsets that should be written to the sink now, or None to keep buffering. With
+        `forced`, do not wait for the buffer to reach a limit.
+
+        A range that contains only transaction markers is returned too, so that the committed offset moves
         past them.
         """
         if self.plan is not None and self.plan.until is not None:
@@ -136,8 +140,8 @@ class SinkInput:
         created.
 
         The consumer rejoins its group in the background, so it can lose a partition and get it back
-        unnoticed. Another task may have written the buffered records meanwhile, yet the group would accept
-        this task's commit.
+        unnoticed. Another task may have written the buffered records in the meantime, yet the group would
+        accept this task's commit.
         """
         if not self._owns(buffer):
             raise Unavailable(

@@ -47,7 +47,8 @@ class SinkWriter:
         if not isinstance(self.sink, PlannedSink):
             records = await bisector.call_in_parts(span, records)
         elif records := await bisector.call_whole(span, records):
-            # Encode before committing the plan, which would bind all retries to settings that cannot work.
+            # The plan is committed only after encoding has succeeded, because it binds all retries to the
+            # current settings.
             encoded, self._encoded = self._encoded, None
             await commit_plan()
             await self.sink.store(span, encoded)
@@ -63,7 +64,9 @@ class SinkWriter:
             await self.sink.write(records)
 
     async def _recover(self, failures: int) -> None:
-        """Close and reopen the sink after it has failed `failures` times in a row."""
+        """Close and reopen the sink after an unexpected error. `failures` is the number of such errors in the
+        current write.
+        """
         # On the last try, check the connection and permissions, so that a broken setup does not send every
         # record to the dead-letter topic.
         context = self._progress.context

@@ -1,4 +1,6 @@
-"""Reads one source partition, and commits its records and offsets together."""
+"""Reads one part of a source's input (a source partition, in Kafka Connect's terms), and commits its records
+and offsets together.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +51,7 @@ async def read_part(
     try:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(producer.close, timeout_ms=CLOSE_TIMEOUT_MS)
-            await producer.start()  # Fences the previous reader: only now is the stored offset final.
+            await producer.start()  # Fences the previous reader, so the stored offset can no longer change.
             source = await stack.enter_async_context(factory.opened(progress.context))
             await PartReader(runtime, factory, source, part=part, producer=producer, progress=progress).run(
                 read_slot
@@ -117,10 +119,10 @@ class PartReader:
         finally:
             await stop_tasks(reading)
             if self._transaction is not None:
-                with suppress(TimeoutError):  # Otherwise the next reader aborts it.
+                with suppress(TimeoutError):  # If the abort times out, the next reader's producer aborts it.
                     await asyncio.wait_for(self._transaction.abort(), CLOSE_TIMEOUT_MS / 1_000)
         if self._transaction is not None:
-            raise Refused("the source ended after a partial batch")
+            raise Refused("the source ended after a partial batch; its last batch must not be partial")
 
     async def _write(self, batches: Sequence[Batch[Any]]) -> None:
         transaction = self._transaction = self._transaction or await self._producer.begin_transaction()
@@ -165,7 +167,7 @@ class PartReader:
     async def _commit(self, transaction: Transaction[bytes, bytes], *, is_preliminary: bool) -> None:
         # Offsets go last, so that a long transaction does not hold up readers of the offsets topic.
         await self._runtime.offsets.send(self._producer, self._offsets)
-        self._transaction = None  # From here on, the commit or the next reader ends it.
+        self._transaction = None  # Do not abort it after this. If the commit fails, the next reader ends it.
         await transaction.commit()
         offsets, progress = self._offsets, self._progress
         has_moved = any(self._stored.get(key) != value for key, value in offsets.items())

@@ -39,7 +39,10 @@ class TopicRules(NamedTuple):
         if self.needs_key and any(each.key is None for each in records):
             raise ValueError("a record of a compacted topic needs a key")
         if min(times_ms) < now_ms - self.before_ms or max(times_ms) > now_ms + self.after_ms:
-            raise ValueError("the timestamp is beyond timestamp_before_max_ms or timestamp_after_max_ms")
+            raise ValueError(
+                "the timestamp is further from the current time than the topic's "
+                "timestamp_before_max_ms or timestamp_after_max_ms allows"
+            )
         if self.max_batch_bytes < MAX_BATCH_BYTES:
             largest = max(record_size(each.value, each.key, each.headers) for each in records)
             check_size(largest, self.max_batch_bytes - FRAME_HEADER_BYTES)

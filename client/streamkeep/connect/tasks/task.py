@@ -1,5 +1,6 @@
-"""Runs one connector task in this process. A task runs a sink, reads its share of a source, or cleans up
-after a deleted connector."""
+"""Runs one connector task in this process. A task runs a sink, reads its share of a source's input, or cleans
+up after a connector is deleted or its offsets are reset.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +30,8 @@ MAX_STATUSES = 30
 
 
 class Task:
+    """One task of a connector, running on the current event loop."""
+
     def __init__(self, runtime: Runtime) -> None:
         self.pid: int | None = os.getpid()
         self._runtime = runtime

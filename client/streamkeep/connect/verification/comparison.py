@@ -1,8 +1,8 @@
-"""Compares each table of a connector with its topics, while both may be written to.
+"""Compares each table of a connector with its topics, even while both are being written to.
 
 The table is read in one snapshot, and the topics are read up to the offsets that correspond to that snapshot.
 A key is reported as a difference if its row does not match its last record. Keys that have records after
-those offsets are still changing, and are never reported.
+those offsets are still changing, and are never reported as differences.
 """
 
 from __future__ import annotations
@@ -52,14 +52,17 @@ class Result:
     differences: list[Difference] = field(default_factory=list)
     """The first differences, up to the comparison's `limit`."""
     unsettled: int = 0
-    """Keys that could not be compared because they changed during the comparison."""
+    """The number of keys that could not be compared because they changed during the comparison."""
     notes: list[str] = field(default_factory=list)
     """Notes for the user about anything that may explain the differences."""
 
 
 class Comparison:
-    """Compares a connector's tables with their topics. `on_progress` is called with the table's name, the
-    current activity, and the number of rows processed in it so far."""
+    """Compares a connector's tables with their topics. At most `limit` differences are listed for each table.
+
+    `on_progress` is called with the table's name, the current activity, and the number of rows or records
+    that the activity has processed.
+    """
 
     def __init__(
         self, log: ControlLog, runtime: Runtime, *, limit: int, on_progress: Callable[[str, str, int], None]

@@ -51,7 +51,8 @@ class Mismatch(NamedTuple):
     in_table: bool
     in_topic: bool
     is_settled: bool
-    """Whether the mismatch is certain. It is not if the key got new records after the table was read."""
+    """Whether the mismatch is certain. False if the key has records that are newer than the table snapshot.
+    """
 
     def kind(self, *, table_is_copy: bool) -> Kind:
         """Classify the mismatch: the key is "missing" from the copy, "extra" in the copy, or "stale" there.
@@ -91,8 +92,8 @@ class Ledger:
         self._database.executemany("replace into table_rows values (?, ?)", rows)
 
     def add_records(self, records: Iterable[tuple[bytes, Digest, str, int]]) -> None:
-        """Add topic records that the table snapshot should already reflect. Pass them in topic order, each as
-        (key, row hash, partition, timestamp).
+        """Add topic records that the table snapshot should already reflect. Pass each partition's records in
+        offset order, as (key, row hash, partition, timestamp).
         """
         self._database.executemany(_APPLY, records)
 

@@ -18,12 +18,15 @@ _ONE_REFERENCE = re.compile(r"\$\{\w+:[^}]*\}")
 
 
 def is_harmless(definition: Definition) -> bool:
-    """Return whether a connector definition from the cluster is safe to run on this machine.
+    """Return whether `streamctl connect verify` may safely use a connector definition from the cluster on
+    this machine.
 
-    A safe definition can neither run custom code nor send local secrets to a host of its choice.
+    A safe definition names only an installed connector and built-in transforms, and cannot send local secrets
+    to a host of its choice. This does not make it safe to run: a `tap` connector passes, although it would
+    start a program.
     """
-    # The database address must be a single placeholder such as `${env:URL}`, and the only one in the
-    # settings.
+    # The database address must consist of a single reference such as `${env:URL}`, and no other setting may
+    # contain a reference.
     given = definition.transform
     transforms = [given] if isinstance(given, str | dict) else given
     kinds = [each if isinstance(each, str) else str(each.get("type")) for each in transforms]

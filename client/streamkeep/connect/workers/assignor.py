@@ -14,7 +14,10 @@ from streamkeep.connect.control.state import CLEANUP, Assignment, Changes, Contr
 
 def plan(state: ControlState, workers: Collection[str], epoch: int) -> Changes:
     """Return the control topic records that move the assignments towards a balanced state. A task that has to
-    move is first revoked, and is reassigned once its worker has released it or left."""
+    move is first revoked, and is reassigned once its worker has stopped it or has left the group.
+
+    `epoch` is the offset up to which the leader has read the control topic, and is stored in each assignment.
+    """
     assigned = {
         task: each
         for task, each in state.assignments.items()
@@ -35,7 +38,9 @@ def plan(state: ControlState, workers: Collection[str], epoch: int) -> Changes:
 def spread(
     tasks: Sequence[TaskId], workers: Collection[str], owners: Mapping[TaskId, str]
 ) -> dict[TaskId, str]:
-    """Assign the tasks to workers so that loads differ by at most one and as few tasks as possible move."""
+    """Assign the tasks to workers so that their task counts differ by at most one, and as few tasks as
+    possible move away from their current `owners`.
+    """
     loads: dict[str, list[TaskId]] = {worker: [] for worker in sorted(workers)}
     free: list[TaskId] = []
     for task in tasks:

@@ -1,5 +1,5 @@
-"""The main program of the child process that runs one task; `process.py` is the worker's side. The
-command-line argument only makes the connector's name visible in `ps`.
+"""The main program of the child process that runs one connector task. `process.py` is the worker's side. The
+process gets the connector's name as a command-line argument only so that the name shows in `ps`.
 
 A separate thread talks to the worker, so that the task can report its status and be stopped even if the
 connector blocks the event loop.

@@ -32,6 +32,8 @@ _REPORT_INTERVAL_S = 5.0
 
 @dataclass
 class HostedTask:
+    """A connector task that has been started, with the asyncio tasks that run and stop it."""
+
     job: Job
     task: Task | TaskProcess
     running: asyncio.Task[None]
@@ -47,6 +49,8 @@ class HostedTask:
 
 
 class Host:
+    """Runs the connector tasks of one worker or standalone process, and reports their statuses."""
+
     def __init__(self, log: ControlLog, connection: Connection, session_timeout_s: float) -> None:
         self.name = f"{platform.node()[:64]}-{os.getpid()}-{log.client.rng.randbytes(3).hex()}"
         self.tasks: dict[TaskId, HostedTask] = {}
@@ -76,8 +80,9 @@ class Host:
         await asyncio.gather(*(each.stop() for each in self.tasks.values()))
 
     def run_only(self, jobs: Mapping[TaskId, Job]) -> None:
-        """Start and stop tasks so that exactly `jobs` run. This does not wait: a changed task is restarted by
-        a later call, once its old instance has ended."""
+        """Start and stop tasks so that only those in `jobs` run. This does not wait: a task whose job has
+        changed is stopped now, and is started again by a later call, once it has ended.
+        """
         for task, hosted in list(self.tasks.items()):
             if (hosted.stopping or hosted.job != jobs.get(task)) and hosted.stop().done():
                 del self.tasks[task]

@@ -63,8 +63,9 @@ class TaskProcess:
         await self._runtime.retry(self._progress, self._attempt)
 
     def statuses(self) -> list[Status]:
-        """Return the child's statuses. After a crash, the crash is reported until the next child has
-        started."""
+        """Return the statuses that the child process last reported. After a crash, return a status that
+        describes the crash, until the replacement process has started its task.
+        """
         own = self._progress.status()
         is_starting = all(each.state == "starting" for each in self._statuses)
         return [own] if not self._statuses or (is_starting and own.state == "retrying") else self._statuses

@@ -92,8 +92,9 @@ class Standalone:
         )
 
     async def _report_end(self) -> None:
-        """Try to write the tasks' final statuses to the control topic. If that fails, they show as
-        unassigned."""
+        """Try to write the tasks' final statuses to the control topic. If that fails, `streamctl connect
+        status` shows the tasks as unassigned.
+        """
         changes: dict[str, object] = {}
         for task in self._host.tasks:
             report = self._host.report(task)

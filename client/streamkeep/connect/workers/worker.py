@@ -28,6 +28,8 @@ async def run_worker(
 
 
 class Worker:
+    """Runs the tasks that are assigned to this worker. On the leader, it also assigns all tasks."""
+
     def __init__(self, log: ControlLog, host: Host, policy: Policy) -> None:
         self._log = log
         self._host = host

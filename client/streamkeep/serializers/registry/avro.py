@@ -17,11 +17,14 @@ import fastavro
 from fastavro.read import LOGICAL_READERS
 
 _CONVERTING_TYPE = re.compile(r'"(float|double|logicalType)"')
-"""Matches the text of a schema for which fastavro may write another value than the one that it is given."""
+"""Matches the Avro types for which fastavro may silently change a value when it writes it, for example by
+rounding. Values of a schema with such a type are read back and compared.
+"""
 
 
 class AvroFormat:
-    """Avro's binary encoding. `imports` has the referenced schemas, each after those that it needs.
+    """Encodes and decodes values in Avro's binary encoding, with the schema `text`. `imports` holds the
+    schemas that it refers to, in dependency order.
 
     With a `reader`, decoded values are converted to that schema by Avro's resolution rules.
     """
@@ -40,7 +43,9 @@ class AvroFormat:
         if reader is not None and reader.schema != self.schema:
             self._resolution = _parse_wrapped(self._inlined), _parse_wrapped(reader._inlined)
         self._is_raw = self.schema in ("bytes", {"type": "bytes"})
-        """Whether the schema is plain `bytes`, which is written without a length, as Confluent does."""
+        """Whether the schema is plain `bytes`. Such a value is written without a length, as Confluent's
+        serializers do.
+        """
 
     def encode(self, value: Any) -> bytes:
         """Encode a value. Raises ValueError if it does not match the schema or cannot be stored exactly."""
@@ -50,7 +55,7 @@ class AvroFormat:
             if self._is_raw:
                 return bytes(value)
             fastavro.schemaless_writer(out, self.schema, value, strict_allow_default=True)
-            if self._may_convert:  # Reading also fails for a string that was written as a UUID and is none.
+            if self._may_convert:  # Reading back also detects an invalid string in a UUID field.
                 stored = fastavro.schemaless_reader(BytesIO(out.getvalue()), self.schema, None)
                 _check_unchanged(value, stored, "value")
         except fastavro.validation.ValidationError as error:
@@ -141,7 +146,7 @@ def _convert_default(default: Any, schema: Any, named: Mapping[str, Any]) -> Any
         default = default.encode("latin-1")
     convert = LOGICAL_READERS.get(f"{schema['type']}-{schema.get('logicalType')}")
     if convert is not None and default is not None:
-        # A placeholder that is no value of the logical type, such as "" for a UUID, stays as it is.
+        # A default that is not valid for the logical type, such as "" for a UUID, is left unchanged.
         with suppress(ValueError, TypeError, OverflowError):
             return convert(default, schema, None)
     return default

@@ -31,7 +31,7 @@ _NOT_FOUND_CODES = range(40_400, 40_500)
 """The registry's codes for a missing subject, version or schema. A wrong URL gives a plain 404 instead."""
 _TRANSIENT_STATUSES = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
 _NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER",)
-"""How OpenSSL reports a server that answers the handshake in plain text."""
+"""The reasons that OpenSSL gives if a server answers the TLS handshake in plain text."""
 
 _logger = get_logger(__name__)
 
@@ -41,7 +41,7 @@ class NotRegisteredError(SchemaRegistryError):
 
 
 class Reference(NamedTuple):
-    """Another registered schema, which a schema imports as `name`."""
+    """A schema's reference to another registered schema, which it imports as `name`."""
 
     name: str
     subject: str
@@ -87,7 +87,9 @@ class RegistryClient:
         self.url = url
 
     def by_id(self, schema_id: int, *, serialized: bool = False) -> Schema:
-        """Return the schema with this id. With `serialized`, a Protobuf schema comes as a file descriptor."""
+        """Return the schema with this id. With `serialized`, a Protobuf schema is returned as a serialized
+        FileDescriptorProto instead of .proto text.
+        """
         return _schema_of(self._call("GET", f"/schemas/ids/{schema_id}{_format(serialized=serialized)}"))
 
     def by_reference(self, reference: Reference, *, serialized: bool = False) -> Schema:

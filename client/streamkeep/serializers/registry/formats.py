@@ -34,9 +34,10 @@ _GOOGLE_FILE = re.compile(r"(google/(?:protobuf|type)/[a-z_]+)\.proto")
 
 
 class JsonFormat:
-    """JSON that is validated against a JSON Schema before it is written.
+    """Encodes values as JSON, after validating them against the JSON Schema `text`.
 
-    `imports` has the referenced schemas by name. No other `$ref` is resolved, so none causes a download.
+    `imports` holds the referenced schemas by name. A `$ref` to any other document is an error, so validation
+    never downloads anything.
     """
 
     def __init__(self, text: str, imports: Mapping[str, str]) -> None:
@@ -88,7 +89,9 @@ class MessageFormat:
 
 
 class DescriptorFormat:
-    """Decodes Protobuf messages into classes that are built from registered file descriptors."""
+    """Decodes Protobuf messages without generated code, by building their classes from the compiled schema
+    (FileDescriptorProto) in the registry.
+    """
 
     def __init__(self, text: str, imports: Mapping[str, str]) -> None:
         self._pool = DescriptorPool()

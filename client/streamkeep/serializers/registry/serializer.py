@@ -31,7 +31,7 @@ from streamkeep.serializers.registry.formats import (
 from streamkeep_common.seams.real.clock import RealClock
 
 PREFIX_BYTES: Final = 5
-"""A record starts with a zero byte and its schema's id in four big-endian bytes."""
+"""The length of the prefix of each key or value: a zero byte, and the schema id in four big-endian bytes."""
 MAX_LOOKUPS: Final = 16
 MAX_IMPORTS: Final = 200
 MAX_MISSING_IDS: Final = 100_000
@@ -212,7 +212,9 @@ class RegistrySerializer:
         self._decoders[schema_id] = self._compile(schema_id, schema, make).decode
 
     def _compile(self, schema_id: int, schema: Schema, formats: Mapping[str, Callable[..., Any]]) -> Any:
-        """Fetch a registered schema's imports, and build the format for the schema's type."""
+        """Fetch the schemas that a registered schema imports, and return an object that encodes or decodes
+        its values. `formats` maps each supported schema type, such as AVRO, to the class of that object.
+        """
         if schema.type not in formats:
             raise SchemaRegistryError(
                 f"schema {schema_id} has the type {schema.type[:20]!r}, which this serializer cannot use",
@@ -333,7 +335,9 @@ def _readable(fetch: Callable[..., Schema]) -> Schema:
 def _given_format(
     schema: str | type[Message] | None, kind: str
 ) -> AvroFormat | JsonFormat | MessageFormat | None:
-    """Return the format for the schema that the application has given. Raises ValueError if it is invalid."""
+    """Return the object that encodes values with the `schema` that was passed to `RegistrySerializer`, or
+    None if none was passed. Raises ValueError or TypeError if the schema is invalid.
+    """
     if kind not in ("AVRO", "JSON"):
         raise ValueError(f'schema_type must be "AVRO" or "JSON", not {kind!r}; for Protobuf, pass the class')
     if schema is None:

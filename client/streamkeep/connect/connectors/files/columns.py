@@ -18,7 +18,7 @@ CONVERSION_ERRORS = (ValueError, TypeError, ArithmeticError)
 _DECIMAL = re.compile(r"decimal\((\d{1,2}), ?(\d{1,2})\)")
 _KINDS = {str: "text", bool: "boolean", dict: "text", list: "text", type(None): "null"}
 _LONG = "long"
-"""The inferred type of a 64-bit integer that is too large for a double to hold exactly."""
+"""The name that type inference uses for a 64-bit integer that is too large for a double to hold exactly."""
 
 
 def kind_of(value: Any) -> str:

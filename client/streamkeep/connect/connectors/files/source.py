@@ -29,7 +29,9 @@ log = logging.getLogger(__name__)
 Offset = dict[str, Any]
 
 _FORGET_AFTER_S = 300
-"""How long to keep the position of a missing file. A file can vanish briefly while an editor saves it."""
+"""How long to keep the read position of a file that has disappeared. A file can vanish briefly while an
+editor saves it.
+"""
 _NAMES_SHOWN = 10
 
 
@@ -130,7 +132,8 @@ class FilesSource(CsvOptions, Source[Offset]):
         files, skipped = list_files(self._root, self.pattern, self.format)
         if skipped and skipped != self._skipped:
             message = (
-                f"the format of {skipped[:_NAMES_SHOWN]} is unknown; set format, or pattern to leave them out"
+                f"the format of {skipped[:_NAMES_SHOWN]} is unknown; "
+                "set format, or set pattern to leave them out"
             )
             if self._root.is_file() or (self.context.once and not files):
                 raise Refused(message)

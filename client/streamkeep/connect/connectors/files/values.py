@@ -54,7 +54,8 @@ def quote_non_finite(data: bytes) -> bytes:
 
 
 def key_of(row: dict[str, Any], fields: tuple[str, ...]) -> bytes | None:
-    """Return a row's record key: the plain value of one field, or a JSON object of several fields.
+    """Return a row's record key: the plain value of one field, or a JSON object of several fields. The key is
+    None if `fields` is empty or its only field is null. Raises ValueError if the row lacks a field.
 
     The object's names are sorted, as in the keys that `streamkeep.streams` and the PostgreSQL source write,
     so that topics to be joined are co-partitioned.

@@ -92,7 +92,7 @@ class Database:
         return self.encoding == "SQL_ASCII"
 
     async def configure(self) -> None:
-        """Apply the session settings that depend on the server."""
+        """Apply the session settings that depend on the server's version and encoding."""
         if self.major_version >= _FIRST_VERSION_WITH_TRANSACTION_TIMEOUT:
             await self.run("set transaction_timeout = 0")
         if self.may_send_invalid_text:

@@ -37,7 +37,9 @@ class Table(Struct, frozen=True, omit_defaults=True):
     name: str
     oid: int
     membership: int
-    """The oid of the table's entry in the publication. It changes if the table is removed and added again."""
+    """The oid of the table's entry in the publication, or 0 if the publication does not list the table by
+    name. It changes if the table is removed and added again.
+    """
     key: tuple[KeyColumn, ...]
     is_partitioned: bool
     has_generated_columns: bool = False
@@ -47,7 +49,8 @@ class Table(Struct, frozen=True, omit_defaults=True):
 class Heap(NamedTuple):
     """Identifies the data file of a PostgreSQL table or partition, to detect when it is replaced.
 
-    A field is UNKNOWN until the next catalog lookup.
+    After a change that the connector saw in the replication stream, such as a TRUNCATE, `filenode` or
+    `attachment` can be UNKNOWN until the catalog is next read.
     """
 
     oid: int
@@ -81,7 +84,7 @@ class Captured(Struct, frozen=True, omit_defaults=True):
 
     table: Table
     copied_to: tuple[str, ...] | None = None
-    """The primary key of the last row copied from the table to its topic.
+    """The key of the last row that was copied from the table to its topic, as one text per key column.
 
     It is () before the first row, and None once all rows are copied.
     """
@@ -109,7 +112,9 @@ class Offset(Struct, frozen=True, omit_defaults=True):
     publication_oid: int
     format: str
     lsn: int
-    """The WAL position. Every transaction that committed before it has been written to the topics."""
+    """The WAL position from which to resume. Every transaction that committed before it has been written to
+    the topics.
+    """
     captured: tuple[Captured, ...] = ()
     piece: tuple[int, int] | None = None
     """The commit LSN of a large transaction that is only partly written, and how many of its changes are

@@ -60,7 +60,9 @@ class OffsetTracker:
 
     def __init__(self, start: Offset, stored: Offset | None) -> None:
         self.stored_lsn = start.lsn
-        """The last committed WAL position. Only this position may be confirmed to the server."""
+        """The WAL position in the last offset that was committed to the cluster. No later position may be
+        confirmed to PostgreSQL, which would then discard changes that the topics may lack.
+        """
         self.last_yielded = start
         self._captured = stored.captured if stored else ()
         self._batches = 0
@@ -131,7 +133,8 @@ class Reader:
         Removed or replaced tables stop being replicated. `is_at_stream_position` means that the replication
         stream has been read up to the WAL position of `catalog`.
         """
-        # Otherwise unread changes may explain a difference, so the table's state is kept and compared later.
+        # While the stream is behind the catalog, its unread changes may explain a difference. The table's
+        # state is then kept, and is compared again later.
         captured, complete = [], set()
         for each in catalog.still_valid(self._assembler.offset.captured):
             keeps = self._installation.settings.keeps_removed_rows(is_partitioned=each.table.is_partitioned)
@@ -197,7 +200,9 @@ class Reader:
                 assembler.add(message, len(data))
 
     async def _encode(self, events: list[Event], captured: Sequence[Captured]) -> Batches:
-        """Yield the change events as batches, which will be committed in a single transaction."""
+        """Convert change events to batches of records. All batches but the last are partial, so that they are
+        committed in a single transaction.
+        """
         has_toast = any(UNCHANGED in event.new for event in events)
         step = _BATCH_EVENTS_WITH_TOAST if has_toast else _BATCH_EVENTS
         while events:

@@ -66,9 +66,13 @@ class Settings:
     """What to do if the replication slot has lost changes: stop, or create a new slot and copy all tables
     again."""
     slot: str = ""
-    """A name for the replication slot, which the connector creates and drops. The default is unique."""
+    """A name for the replication slot, which the connector creates and drops. The default name is unique to
+    the connector.
+    """
     publication: str = ""
-    """An existing publication, which is never changed. By default the connector manages its own."""
+    """The name of an existing publication to use, which the connector never changes. By default, the
+    connector creates and manages its own.
+    """
 
     def __post_init__(self) -> None:
         if not self.table_names():

@@ -102,7 +102,8 @@ class Postgres(Settings, Source[JsonOffset]):
 
     async def _stored_offset(self, *, wait: bool) -> Offset | None:
         """Return the connector's committed offset, or None if it has no offset or this principal may not read
-        it."""
+        it. With `wait`, first wait for open transactions in the offsets topic, so that the result is current.
+        """
         client = self.context.client
         try:
             if not await topic_exists(client, OFFSETS_TOPIC):

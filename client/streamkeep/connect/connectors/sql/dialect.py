@@ -46,8 +46,9 @@ class Dialect:
         )
 
     def missing_grants(self, name: str, privileges: Sequence[str]) -> list[str]:  # noqa: ARG002 - no portable query
-        """Return the GRANT statements that the role still needs to use the table or, for CREATE, to create
-        it."""
+        """Return the SQL that an administrator must run to give the sink's database role `privileges` on the
+        table `name`. The privilege CREATE stands for the right to create that table. By default, none.
+        """
         return []
 
     def missing_setup(self, table: Table) -> list[str]:  # noqa: ARG002 - no portable query
@@ -62,9 +63,10 @@ class Dialect:
         return []
 
     def missing_for_some_records(self, table: Table, *, adds_columns: bool) -> list[str]:  # noqa: ARG002
-        """Return GRANT statements for missing privileges that only some records need.
+        """Return the SQL that an administrator must run to grant privileges that only some records need.
 
-        A record needs them if it omits a column or requires a new one.
+        A record that omits a column may need the sequence behind that column's default. With `adds_columns`,
+        a record with a new field needs the right to alter the table.
         """
         return []
 
@@ -94,8 +96,9 @@ class Dialect:
     def _delete_by_ambiguous_key(self, table: Table, key: Sequence[object], other: Sequence[object]) -> None:
         """Delete the row for a tombstone whose record key can be read in two ways.
 
-        `key` follows the `key_format` setting, and `other` is the alternative. Raises Rejected if a match on
-        `other` shows that the setting is wrong.
+        `key` is the reading that the `key_format` setting prescribes, and `other` is the alternative. If only
+        `other` matches a row, the setting must be wrong, and Rejected is raised. The exception is a key
+        column without a type, where either reading is accepted.
         """
         if self._delete_row(table, key) or not self._delete_row(table, other):
             return

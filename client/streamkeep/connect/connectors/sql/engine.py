@@ -1,4 +1,6 @@
-"""Connects to the database, and decides whether a record or the database is to blame for an error."""
+"""Creates the `sql` sink's SQLAlchemy engine, and classifies database errors as caused either by a record or
+by the database.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from streamkeep.connect import Refused, Rejected, Unavailable
 from streamkeep.connect.connectors.postgres.database import CONNECTION_DEFAULTS, LOGIN_REFUSED
 from streamkeep.connect.policy import Policy
 
-# A writer that was cut off must not keep the lock on its offset forever.
+# The timeouts keep a writer that has lost its connection from locking its offset row forever.
 _TRANSACTION_SETTINGS = {
     "idle_in_transaction_session_timeout": "30s",
     "lock_timeout": "60s",

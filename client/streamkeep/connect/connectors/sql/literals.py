@@ -23,7 +23,9 @@ _BEYOND_PYTHON = re.compile(
     r"([T ][\d:.]+(Z|\+00(:00)?|(?P<offset>[-+][\d:]+))?)?( BC)?",
     re.IGNORECASE,
 )
-"""Times outside the years 1 to 9999, as PostgreSQL writes them."""
+"""Matches infinity and the times outside the years 1 to 9999, as PostgreSQL writes them. Python's `datetime`
+cannot hold them.
+"""
 _END_OF_DAY = re.compile(r"24:00(:00(\.0+)?)?|23:59:60(\.0+)?")
 _BOUND = r'(?:"[^"]*+"|[^",()\[\]])*+'
 _RANGE = re.compile(rf"([\[(])({_BOUND}),({_BOUND})([\])])")

@@ -135,7 +135,7 @@ class _Traits(NamedTuple):
     may_use_temporary_tables: bool
     is_key_immediate: bool | None
     identities: list[str]
-    """Columns outside the key that are GENERATED ALWAYS AS IDENTITY, which UPDATE cannot set."""
+    """The columns outside the key that are GENERATED ALWAYS AS IDENTITY, which UPDATE cannot set."""
     key_casts: list[str]
     """The SQL cast to apply to the parameter for each key column, or "" if none is needed.
 
@@ -319,7 +319,7 @@ class PostgresDialect(Dialect):
     def _scalar_converter(self, time_format: str | None, output: str) -> Converter:
         if output == "byteaout":
             return lambda value: "\\x" + binary_of(value).hex()
-        if output == "cash_out":  # Where `lc_monetary` has a decimal comma, the server skips a point.
+        if output == "cash_out":  # Where `lc_monetary` has a decimal comma, the server ignores a point.
             (mark,) = self._texts(_MONEY_MARK)
             return lambda value: text_of(value).replace(".", mark)
         if output in TIME_OUTPUTS:

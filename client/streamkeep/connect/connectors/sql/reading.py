@@ -33,7 +33,7 @@ class TableReader(ABC):
     """Reads a sink's table, to compare it with the topic. Closing the reader closes its connection."""
 
     has_row_security = False
-    """True if a policy may hide rows from the connection's role."""
+    """Whether a row-level security policy may hide rows from the connection's role."""
 
     def __init__(
         self, connection: sa.Connection, schema: str | None, table: Table, offsets: OffsetTable

@@ -51,7 +51,9 @@ class Table:
 
 
 class Entry(NamedTuple):
-    """A parsed record and its index in the batch. `fields` is None for a tombstone."""
+    """A record whose JSON value has been split into fields. `position` is its index in the batch, and
+    `fields` is None for a tombstone.
+    """
 
     position: int
     key: bytes | None
@@ -65,7 +67,9 @@ class Run(NamedTuple):
     columns: tuple[str, ...]
     rows: list[tuple[object, ...]]
     other_key: tuple[object, ...] | None = None
-    """An alternative reading of a tombstone's key, used to detect a wrong `key_format` setting."""
+    """For a delete, the other primary key that the tombstone's record key could mean, if any. It is used to
+    detect a wrong `key_format` setting.
+    """
 
 
 def text_of(value: bytes) -> str:

@@ -18,7 +18,7 @@ class Settings:
     """The name of the table to write to. `{topic}` stands for the topic's name, and `{table}` for the part
     after its last dot. In both, `.` and `-` become `_`."""
     schema: str | None = None
-    """The schema of all tables. The default is the connection's."""
+    """The database schema that holds the tables. The default is the connection's default schema."""
     mode: Literal["upsert", "insert"] = "upsert"
     """`upsert` keeps one row per key, and deletes it on a tombstone. `insert` appends rows, and skips
     tombstones."""

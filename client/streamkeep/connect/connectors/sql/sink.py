@@ -43,7 +43,8 @@ class Sql(Settings, TransactionalSink):
         thread, self._thread = self._thread, None
         if thread is not None:
             thread.run(self._writer.close)
-            # A write that is blocked on a lock may finish later. The stored offset's check makes that safe.
+            # A write that is blocked on a lock may finish later. That is safe, because it commits only if
+            # the stored offset has not moved.
             with suppress(TimeoutError):
                 async with asyncio.timeout(_CLOSE_TIMEOUT_S):
                     await thread.close()

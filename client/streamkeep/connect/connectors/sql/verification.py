@@ -147,9 +147,9 @@ class SinkTable(ComparedTable):
         return changes
 
     def _unwritable(self, record: Record) -> Change:
-        """Return a placeholder for a record that the sink would reject. Its hash matches no row, so `verify`
-        reports the record as a difference. Its key is the row's key if that can be determined, and otherwise
-        the record's offset.
+        """Return the `Change` that stands for a record that the sink would reject. Its hash matches no row,
+        so `verify` reports the record as a difference. Its key is the row's key if that can be determined,
+        and otherwise names the record's partition and offset.
         """
         try:
             (change,) = self._convert([record], [Entry(0, record.key, None)])

@@ -51,8 +51,9 @@ class Writer:
         self._engine.dispose()
 
     def check(self, topics: Sequence[str] = ()) -> None:
-        """Raise if the database is not set up for writing these topics. One message lists all the SQL to
-        run."""
+        """Raise Unavailable or Refused if the database is not set up for writing these topics. If grants or
+        indexes are missing, the message lists all the SQL that an administrator must run.
+        """
         settings = self._settings
         names = sorted(set(map(settings.table_of, topics))) if "{" in settings.table else [settings.table]
         if self._is_new_file():
@@ -132,10 +133,10 @@ class Writer:
     def _plan(
         self, connection: sa.Connection, name: str, records: Sequence[Record]
     ) -> tuple[Table, list[Run]] | None:
-        """Return the description of the table `name` and the rows to write to it. Return None if there is no
-        table.
+        """Return the description of the table `name` and the rows to write to it.
 
-        With `auto_create`, the table is first created or given new columns.
+        With `auto_create`, the table is first created or given new columns. Return None if it still does not
+        exist, because all its records are tombstones.
         """
         # A transform can route one partition to several tables, so skip the records for other tables.
         topics = {
@@ -209,8 +210,8 @@ class Writer:
         return kind(connection, self._settings.schema, self._settings.time_format)
 
     def _is_new_file(self) -> bool:
-        """Return whether the database URL names a SQLite file that does not exist yet. Connecting would
-        create that file, so Unavailable is raised instead unless `auto_create` is set.
+        """Return whether the database URL names a SQLite file that does not exist yet and that connecting
+        would create. In that case, raises Unavailable unless `auto_create` is set.
         """
         path = Path(self._engine.url.database or "")
         if self._engine.name != "sqlite" or path.exists() or not os.access(path.parent, os.W_OK):

@@ -30,8 +30,10 @@ class Airbyte(Protocol):
     check_arguments = ("check",)
 
     def select(self, discovered: bytes, streams: Sequence[str]) -> Any:
-        """Return a configured catalog of `streams`, or of all if empty. Streams with a cursor sync
-        incrementally."""
+        """Return the catalog that tells an Airbyte source to read `streams`, or all its streams if `streams`
+        is empty. Streams that have a cursor and support incremental sync use it; the others get a full
+        refresh.
+        """
         messages = [decode_verbatim(line) for line in discovered.splitlines() if line.startswith(b"{")]
         offered = {message.get("type"): message for message in messages}["CATALOG"]["catalog"]["streams"]
         require_streams(streams, {_name(stream) for stream in offered})
@@ -40,9 +42,10 @@ class Airbyte(Protocol):
         }
 
     def begin(self, catalog: Any, state: str | None, *, resumes: bool) -> str | None:
-        """Start a run of the Airbyte source, and return the saved state to pass to it.
+        """Prepare for a run of the Airbyte source, and return the saved state to pass to it.
 
-        `resumes` means that the previous run was interrupted. Otherwise, full-refresh streams start over.
+        `resumes` means that the previous run was interrupted. If it was not, the state of full-refresh
+        streams is dropped, so that they start over.
         """
         streams = {_name(each["stream"]): each for each in catalog["streams"]}
         self._keys = {name: each.get("primary_key") or [] for name, each in streams.items()}

@@ -58,9 +58,9 @@ class Checkpoints:
         return self.flush() if self._bytes >= self._max_bytes else None
 
     def flush(self, finished_ms: int | None = None) -> Batch[Offset]:
-        """Empty the buffer into a batch, whose offset is the extractor's latest saved state.
+        """Empty the buffer into a batch whose offset holds the latest state that the tap has reported.
 
-        `finished_ms` is when the extractor finished, if it has.
+        `finished_ms` is the time at which the tap finished, if it has.
         """
         batch = Batch(
             self._records, Offset(state=self._state, finished_ms=finished_ms), rejected=self._rejected

@@ -54,7 +54,9 @@ class Program:
             raise Unavailable(f"{self.command[0]} failed (exit status {process.returncode}): {cause}")
 
     def remove_leftovers(self) -> None:
-        """Delete the input files that a killed task left behind, because they hold secrets."""
+        """Delete the temporary config, catalog and state files that a killed task of this connector left
+        behind, because they may hold secrets.
+        """
         for folder in Path(tempfile.gettempdir()).glob(self._prefix + "*"):
             shutil.rmtree(folder, ignore_errors=True)
 

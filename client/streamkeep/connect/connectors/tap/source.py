@@ -44,7 +44,7 @@ class TapSource(Source[Offset]):
     environment: dict[str, str] = field(default_factory=dict)
     """Environment variables for the tap, which inherits only basic ones such as PATH."""
     interval_seconds: float = 3600
-    """The time from the end of one run to the start of the next."""
+    """The time from the end of one run of the program to the start of the next."""
     idle_timeout_seconds: float = 3600
     """A tap that writes nothing for this long is stopped and tried again."""
     buffer_bytes: int = 64 * MIB
@@ -67,7 +67,10 @@ class TapSource(Source[Offset]):
                 "discover = true, or set catalog"
             )
         if not (self.interval_seconds >= 0 and self.idle_timeout_seconds > 0 and self.buffer_bytes > 0):
-            raise ValueError("interval_seconds, idle_timeout_seconds and buffer_bytes must be positive")
+            raise ValueError(
+                "interval_seconds must not be negative, "
+                "and idle_timeout_seconds and buffer_bytes must be positive"
+            )
         self._protocol = Airbyte() if self.protocol == "airbyte" else Singer()
 
     async def check(self) -> None:
@@ -102,7 +105,8 @@ class TapSource(Source[Offset]):
 
     def _program(self) -> Program:
         command = (self.command,) if isinstance(self.command, str) else self.command
-        # Arguments, `..` and variables such as PYTHONPATH all decide which code runs.
+        # The policy is checked against the absolute path, the arguments and variables such as PYTHONPATH,
+        # because they all affect which code runs.
         program = os.path.abspath(shutil.which(command[0]) or command[0])  # noqa: PTH100 - keeps links
         self.context.policy.check_code(" ".join([program, *command[1:]]))
         for name in self.environment:

@@ -1,7 +1,7 @@
 """Parses the numbers, dates and booleans in CSV cells. No I/O.
 
 Each `read_` function returns the cell as JSON text, or None if the cell is not in the format that it parses.
-Numbers never pass through a float.
+Numbers are converted as text, never through a float, so they keep all their digits.
 """
 
 from __future__ import annotations

@@ -1,5 +1,6 @@
-"""Detects the delimiter and header of a CSV file, or raises an error that names the setting to use. No
-I/O."""
+"""Detects the delimiter and header of a CSV file. If either is ambiguous, the error names the setting that
+decides it. No I/O.
+"""
 
 from __future__ import annotations
 

@@ -37,6 +37,8 @@ class CsvParser:
     def parse(self, lines: list[bytes], first_line: int, *, final: bool) -> tuple[list[Row], int]:
         """Parse CSV lines, and return the rows and the number of lines consumed. Lines that were not
         consumed, such as an incomplete row, must be passed again in the next call.
+
+        `first_line` is the line number of `lines[0]`, and `final` means that no more lines will follow.
         """
         texts = [self._decode(line, number) for number, line in enumerate(lines, first_line)]
         found = (self.table, 0) if self.table else find_table(texts, self._options)

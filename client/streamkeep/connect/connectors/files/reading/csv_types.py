@@ -43,7 +43,7 @@ class Column:
 
     def learn(self, column: Sequence[str]) -> None:
         """Narrow down the column's possible formats, such as day-first or month-first dates, to those that
-        parse the largest number of the given cells.
+        parse the largest number of the given cells. If the column has no type yet, infer it from these cells.
         """
         if len(self.spellings) == 1:
             return

@@ -31,7 +31,9 @@ class Encoding:
         return data.splitlines(keepends=True) if self.line_ends[1] == b"\n" else self._line.findall(data)
 
     def decode(self, line: bytes) -> str:
-        """Decode a line and strip its byte order mark. Concatenated files can have one on any line."""
+        """Decode a line and strip a leading byte order mark, which a concatenated file can have on any line.
+        Raises ValueError if the line is not valid in the file's encoding.
+        """
         try:
             return line.decode(self.name).removeprefix("\ufeff")
         except UnicodeDecodeError as error:

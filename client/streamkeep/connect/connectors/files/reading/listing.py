@@ -1,4 +1,6 @@
-"""Lists the files that the source reads, and infers their format and rotation from their names."""
+"""Lists the files that the files source reads. A file's name tells its format, and whether it is a rotated
+version of another file.
+"""
 
 from __future__ import annotations
 

@@ -40,8 +40,9 @@ _RELATIONS: tuple[Callable[[File | Progress], Hashable], ...] = (
 
 
 class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
-    """How far one file has been read. The source's offset has one per file. Positions count uncompressed
-    bytes."""
+    """The read position in one file. The source's offset has one such entry per file. Positions count
+    uncompressed bytes.
+    """
 
     name: str
     signature: Signature
@@ -63,7 +64,9 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     table: Table | None = None
 
     def after(self, data: bytes, lines: int) -> Progress:
-        """Return a copy whose position, checksums and line count are advanced past `data`."""
+        """Return a copy whose position and checksums are advanced past `data`, and whose line count is
+        increased by `lines`.
+        """
         before_tail = data[:-_TAIL_BYTES]
         tail = (self.position + len(before_tail), zlib.crc32(before_tail, self.checksum))
         if len(data) < _TAIL_BYTES and self.position - self.tail_position < MIB:

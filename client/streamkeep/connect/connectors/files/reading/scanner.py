@@ -21,8 +21,9 @@ log = logging.getLogger(__name__)
 
 
 class Step(NamedTuple):
-    """One result of a scan: a chunk of a file's rows, or the reason why the rest of the file is unreadable,
-    together with the resulting changes to the source's offset."""
+    """One result of scanning the source's folder: a chunk of rows from the file `name`, or the reason why the
+    rest of that file is unreadable. `changes` are the entries of the source's offset to update with it.
+    """
 
     name: str
     rows: list[Row]
@@ -42,7 +43,8 @@ class Scanner:
         self._unchanged_since: dict[File, float] = {}
         self._missing_since: dict[str, float] = {}
         self.waiting: set[File] = set()
-        """The files that are not read to their end yet, because they may still be being written."""
+        """The files that have not been read to their end, because another program may still be writing them.
+        """
         self.unreadable: set[File] = set()
         """The files that could not be parsed.
 
@@ -153,7 +155,8 @@ def _possible_copies(files: list[File]) -> set[File]:
 def _is_intact(file: File, before: Progress, after: Progress, *, settled: bool) -> bool:
     """Return whether a chunk that was just read is unaffected by concurrent changes to the file.
 
-    `before` and `after` are the chunk's start and end. `settled` means that the file was assumed complete.
+    `before` and `after` are the read positions at the chunk's start and end. `settled` means that the chunk
+    was parsed on the assumption that the file had stopped changing.
     """
     signature = signature_of(file.path)
     if signature is None or signature == file.signature:  # a renamed or removed file is still open

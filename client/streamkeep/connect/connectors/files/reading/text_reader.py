@@ -19,7 +19,9 @@ CHUNK_BYTES = MIB
 
 
 class TextReader:
-    """Reads a file once, from a stored position to its end. It reads CSV, or JSON Lines if `csv` is None."""
+    """Reads a file once, from a stored position to its end. The file is parsed as CSV with the options `csv`,
+    or as JSON Lines if `csv` is None.
+    """
 
     def __init__(
         self, stream: BufferedIOBase, progress: Progress, encoding: str, csv: CsvOptions | None
@@ -72,7 +74,7 @@ class TextReader:
             return [], 0
         if line in (cr, lf, cr + lf):
             return [], 1
-        error = "the line grew after it had been read, so its record is incomplete; raise settle_seconds"
+        error = "the line grew after it had been read, so its record is incomplete; increase settle_seconds"
         return [Row(self._progress.lines, line.rstrip(b"\r\n"), error)], 1
 
     def _cause(self, unread: list[bytes], *, final: bool) -> str:
@@ -86,8 +88,9 @@ class TextReader:
 
 
 class JsonLinesParser:
-    """Parses JSON Lines. Each line is validated and passed on unchanged, except that a bare NaN is quoted and
-    blank lines are skipped."""
+    """Parses JSON Lines. Each line is validated and passed on unchanged, except that surrounding whitespace
+    is stripped and a bare NaN or infinity is quoted. Blank lines are skipped.
+    """
 
     table = None
 

@@ -33,8 +33,9 @@ _METADATA = {
 
 
 class Contents(NamedTuple):
-    """The records to write, grouped by folder (one file each), and the column types that all the files
-    share."""
+    """The contents of the files that a sink is about to write: the records grouped by output folder, with one
+    file per folder, and the column types that all these files share.
+    """
 
     folders: dict[str, list[Record]]
     columns: dict[str, str]
@@ -88,8 +89,7 @@ class Layout:
         """Return the record's fields as a dict, with the metadata columns if they are enabled."""
         if record.value is None and not self._metadata:
             raise ValueError(
-                "a tombstone can only be written with metadata = true, which adds columns such as the "
-                "key; it has no value to write"
+                "a tombstone has no value to write; set metadata = true to write it as a row with its key"
             )
         try:
             row = {} if record.value is None else decode_object(record.value)

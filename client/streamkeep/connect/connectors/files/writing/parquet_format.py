@@ -15,7 +15,9 @@ from streamkeep.connect.times import TimeFormats, format_of
 
 _DECODED_ROWS = 1_000
 _ROW_GROUP_CELLS = 4_000_000
-"""The maximum size of a row group. It counts cells, not record bytes, because nulls take memory too."""
+"""The maximum number of cells (rows times columns) in a Parquet row group. The limit counts cells rather than
+the records' bytes, because nulls take memory too.
+"""
 
 
 def parquet_file(

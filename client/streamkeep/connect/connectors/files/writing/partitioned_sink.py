@@ -46,7 +46,9 @@ class PartitionedSink(PlannedSink[Contents]):
     """The levels of output folders. Each is a field name; `year`, `month`, `day` or `hour` of the record's
     timestamp; or such a unit of a field, as in `day(field)`."""
     columns: dict[str, str] = field(default_factory=dict)
-    """Fixed types by field: text, integer, double, boolean, date, timestamp, json or decimal(P,S)."""
+    """Column types by field name, instead of the inferred ones: text, integer, double, boolean, date,
+    timestamp, json or decimal(P,S).
+    """
     time_format: str | dict[str, str] | None = None
     """The format of times that are neither ISO 8601 nor epoch milliseconds: a unit such as `seconds`, or a
     `strptime` format. Give one for all time fields in `columns` and `partition_by`, or a table of formats by

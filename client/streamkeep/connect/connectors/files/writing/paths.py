@@ -1,4 +1,6 @@
-"""Builds the names of folders and files. Record values are escaped into one safe path segment. No I/O."""
+"""Builds the names of a sink's output folders and files. A field value that becomes a folder name is
+percent-encoded, so that it cannot add path segments. No I/O.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +18,9 @@ _TIME_OF_FIELD = re.compile(r"(year|month|day|hour)\((.+)\)")
 _NULL = "__HIVE_DEFAULT_PARTITION__"
 _MAX_SEGMENT = 255
 _MAX_FOLDER = 500
-"""The maximum length of a folder path. It leaves room for the prefix, the topic and the file name within the
-1,024 bytes of an object's key."""
+"""The maximum total length of the folders that `partition_by` creates for one file. It leaves room for the
+bucket prefix, the topic and the file name within the 1,024 bytes of an object's key.
+"""
 
 
 class Level:

@@ -9,7 +9,9 @@ from streamkeep.connect.connectors.postgres.settings import TableName
 
 
 class Index(Struct, frozen=True):
-    """An index that PostgreSQL accepts as a replica identity."""
+    """A unique index that PostgreSQL would accept as a table's replica identity. `is_identity` says whether
+    it was chosen with REPLICA IDENTITY USING INDEX.
+    """
 
     name: str
     is_primary: bool
@@ -22,7 +24,7 @@ class Index(Struct, frozen=True):
 
 
 class Member(Struct, frozen=True):
-    """The catalog's description of a table or of one of its partitions, at any depth."""
+    """A PostgreSQL table, or one of its partitions or subpartitions, as the system catalog describes it."""
 
     oid: int
     name: TableName
@@ -82,7 +84,8 @@ class Definition(Struct, frozen=True):
     membership: int
     """The oid of the catalog row that adds this table to the publication, or 0 if there is none."""
     is_covered: bool
-    """Whether the publication includes the table by name, by schema, or through FOR ALL TABLES."""
+    """Whether the connector's publication includes the table by name, by schema, or through FOR ALL TABLES.
+    """
     coverage: str
     """A string that identifies how the publication includes the table.
 

@@ -25,7 +25,7 @@ def fingerprint(table: Definition, types: Iterable[StoredType]) -> Fingerprint:
 
 
 def with_fingerprint(captured: Captured, new: Fingerprint) -> Captured:
-    """Return a copy of a table's replication state, updated to the catalog state `new`."""
+    """Return a copy of a table's replication state with the fingerprint `new`, its latest catalog summary."""
     # Keep the old type definitions, because changes still in the WAL may use a type that was dropped.
     old = captured.fingerprint
     types = {each.oid: each for each in (*(old.types if old else ()), *new.types)}

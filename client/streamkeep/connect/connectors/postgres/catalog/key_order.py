@@ -38,7 +38,7 @@ class KeyOrder:
         return cls(table, await database.rows(_BASE_TYPES, [column.type_oid for column in table.key]))
 
     def typed(self, texts: Sequence[str]) -> list[str]:
-        """Cast one SQL expression per primary key column to that column's type."""
+        """Return the SQL expressions `texts`, one for each key column, each cast to its column's type."""
         return [f"{text}::{column.cast}" for text, column in zip(texts, self._table.key, strict=True)]
 
     def equal(self, left: Sequence[str], right: Sequence[str]) -> str:

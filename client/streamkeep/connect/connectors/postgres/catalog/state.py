@@ -15,7 +15,9 @@ _logger = get_logger(__name__)
 
 
 class CatalogState:
-    """The catalog's definitions of the configured tables at one moment."""
+    """The definitions of the configured tables, as read from PostgreSQL's system catalog at one point in
+    time.
+    """
 
     def __init__(
         self,
@@ -53,6 +55,8 @@ class CatalogState:
         needed.
 
         A copy is needed if rows have changed in ways that the replication stream does not report.
+        `keeps_rows` means that the topic keeps rows that were removed by TRUNCATE or together with their
+        partition.
         """
         # A fully copied table that has only lost rows just needs tombstones. Its state is returned unchanged,
         # so that the loss is detected again if writing them is interrupted.

@@ -21,13 +21,13 @@ from streamkeep_common.limits import MIB
 _FIRST_PAGE_ROWS = 16
 _MAX_PAGE_ROWS = 2000
 _PAGE_BYTES = 4 * MIB
-# Generated columns are left out unless the stream has them.
+# Generated columns are left out unless the replication stream includes them.
 _COLUMNS = """
 select attname, atttypid from pg_attribute
 where attrelid = $1 and attnum > 0 and not attisdropped and (attgenerated = '' or attgenerated = 's' and $2)
 order by attnum
 """
-# pg_class is read as of the snapshot, while the functions answer for the present.
+# Compares pg_class as of the snapshot with to_regclass and pg_relation_filenode, which see the current state.
 _REWRITTEN = """
 select $1::oid <> to_regclass(format('%I.%I', $2::text, $3::text))::oid or exists (
     select from pg_class where (oid = $1::oid or oid in (select relid from pg_partition_tree($1::oid)))
@@ -48,8 +48,9 @@ class Snapshot:
         return Event(op, layout, self._transaction, self.lsn, [], row)
 
     async def lock(self, table: Table) -> None:
-        """Lock this table against DDL, and unlock the previous one. Raises Unavailable if the table was
-        rewritten after the snapshot was taken."""
+        """Lock `table` against DDL, and release the lock that the previous call took. Raises Unavailable if
+        the table was rewritten after the snapshot was taken.
+        """
         await self.database.run(f"rollback to unlocked; lock {from_clause(table)} in access share mode")
         # TRUNCATE and a rewriting ALTER TABLE make a table look empty to older snapshots.
         if await self.database.value(_REWRITTEN, table.oid, table.schema, table.name):

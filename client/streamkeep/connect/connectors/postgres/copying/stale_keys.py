@@ -21,13 +21,16 @@ _PAGE_KEYS = 2000
 
 
 class StaleKeys:
-    """Compares the keys of a topic with those of its table."""
+    """The keys that are in a topic but no longer in its PostgreSQL table. `deletions` yields the records that
+    delete them from the topic.
+    """
 
     def __init__(self, keys: sqlite3.Connection, snapshot: Snapshot, layout: Layout, output: Format) -> None:
         self.may_delete_live_rows = False
-        """Whether deleting the topic's keys that match no table row could remove live data.
+        """Whether some of the keys to delete may belong to rows that still exist.
 
-        That is possible if a transform rewrites the keys.
+        It is set if the table has a key that the topic lacks. A transform may then have rewritten that key,
+        so that the row's record only looks stale.
         """
         self._keys = keys
         self._snapshot = snapshot

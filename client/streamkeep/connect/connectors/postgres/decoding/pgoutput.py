@@ -19,7 +19,7 @@ _UINT32 = struct.Struct(">I")
 _UINT16 = struct.Struct(">H")
 _TEXT, _NULL, _TOAST = b"tnu"
 _OPERATIONS = {b"I": "c", b"U": "u", b"D": "d"}
-# Origins and logical messages say nothing about rows.
+# Origin messages and custom logical messages carry no row changes.
 _IGNORED = (b"O", b"M")
 
 
@@ -63,7 +63,9 @@ class Commit:
 
 @dataclass(slots=True)
 class Relation:
-    """A table's columns, sent before its first change and again after each schema change."""
+    """The message that describes a table's columns, sent before the table's first change and again after each
+    schema change.
+    """
 
     oid: int
     columns: list[Column]
@@ -73,8 +75,9 @@ class Relation:
 
 @dataclass(slots=True)
 class TypeName:
-    """The name of a type that is not built in, sent before a Relation. For a domain, it names the base
-    type."""
+    """The message that names a user-defined type, sent before a Relation that uses it. For a domain, it names
+    the base type.
+    """
 
     oid: int
     schema: str
@@ -84,7 +87,9 @@ class TypeName:
 
 @dataclass(slots=True)
 class Change:
-    """An insert (`c`), update (`u`) or delete (`d`). A row that was not sent is empty."""
+    """An insert (`c`), update (`u`) or delete (`d`) in the table `oid`. `old` or `new` is an empty list if
+    the server did not send that version of the row.
+    """
 
     op: str
     oid: int
@@ -172,7 +177,7 @@ def _row(data: bytes, at: int) -> tuple[Row, int]:
         else:
             raise ValueError(f"unknown kind of value {kind}")
     if at > len(data):
-        raise ValueError("PostgreSQL sent a malformed replication message: a column value is truncated")
+        raise ValueError("a column value is truncated")
     return row, at
 
 

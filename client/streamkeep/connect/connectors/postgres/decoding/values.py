@@ -66,7 +66,7 @@ def _bytea(text: bytes) -> str:
 
 def _money(scale: int, text: bytes) -> str:
     """Convert a PostgreSQL `money` value in any locale's format to a decimal string."""
-    # The connection cannot fix the locale, because `lc_monetary` determines what the stored integer means.
+    # The connector cannot choose the locale, because `lc_monetary` determines what the stored integer means.
     sign = "-" if b"-" in text or b"(" in text else ""
     digits = re.sub(rb"\D", b"", text).decode()
     return format(Decimal(f"{sign}{digits}e-{scale}"), "f")
@@ -76,7 +76,7 @@ def _array(tokens: re.Pattern[bytes], convert: Converter, text: bytes) -> object
     if not text.endswith(b"}"):
         return text.decode()  # A dropped type whose name only looked like an array's.
     levels: list[list[object]] = [[]]
-    # Bounds such as `[0:2]=` may stand before the first brace.
+    # Bounds such as `[0:2]=` may precede the first brace.
     for token in tokens.findall(text, text.index(b"{")):
         if token == b"{":
             levels.append([])

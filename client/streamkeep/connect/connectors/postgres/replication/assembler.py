@@ -24,8 +24,10 @@ from streamkeep.connect.connectors.postgres.offset import Captured, Offset, Tabl
 from streamkeep_common.limits import KIB, MIB
 
 MAX_TRANSACTION_BYTES = 64 * MIB
-"""The size at which a database transaction is split into pieces, so that each can be written within
-`transaction_timeout_s`. It counts the estimated size of the records, not of the replication messages."""
+"""The size above which a database transaction is written in several Streamkeep transactions, so that each can
+finish within `transaction_timeout_s`. It applies to the estimated size of the records, not of the replication
+messages.
+"""
 _HEADER_BYTES = 128
 _TOAST_BYTES = 2 * KIB
 """The minimum size of a TOASTed value, used as an estimate when the server does not send the value."""
@@ -37,7 +39,7 @@ class Assembler:
     It also tracks the connector's offset: the WAL position and the list of replicated tables.
     """
 
-    # A table whose topic cannot be kept in sync is dropped from that list, so that it is copied again.
+    # A table whose topic cannot be kept in sync is dropped from the offset, so that it is copied again.
 
     def __init__(self, offset: Offset, *, ignore_truncate: bool = False) -> None:
         self.offset = offset

@@ -58,8 +58,12 @@ class Slot:
         await self._database.rows(query, self.name)
 
     def gap_after(self, offset: Offset, state: Any) -> str | None:
-        """Return why the slot cannot deliver the changes after `offset`, or None if it can. The server itself
-        would skip missing changes without an error."""
+        """Return why the slot cannot deliver the changes after `offset`, or None if it can. `state` is the
+        slot's row in `pg_replication_slots`.
+
+        The connector has to check this itself, because PostgreSQL would skip the missing changes without an
+        error.
+        """
         if state is None or state.confirmed_flush_lsn is None:
             return f"the slot {self.name} does not exist; it was dropped, or did not survive a failover"
         if state.wal_status == "lost" or state.invalidated_by:

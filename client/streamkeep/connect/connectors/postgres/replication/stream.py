@@ -1,4 +1,6 @@
-"""The replication connection in COPY BOTH mode, which psycopg offers only through its libpq wrapper."""
+"""Runs the replication connection in COPY BOTH mode, through psycopg's low-level libpq wrapper, because
+psycopg has no other support for that mode.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +52,7 @@ class ReplicationStream:
             await self._wait()
 
     def confirm(self, lsn: int) -> None:
-        """Let the server discard the WAL before `lsn`. It also shows the server that the reader is alive."""
+        """Tell PostgreSQL that it may discard the WAL before `lsn`. This also serves as a heartbeat."""
         self._raise_failure()
         self._libpq.put_copy_data(status_update(lsn, self._clock.now_ms()))
         self._libpq.flush()
@@ -90,7 +92,7 @@ class ReplicationStream:
         self._libpq.consume_input()
 
     def _stop_waiting(self) -> None:
-        # Once the socket is closed, its number may be another connection's.
+        # Remove the reader only once: after the socket is closed, another connection may reuse its number.
         if self._is_waiting:
             self._is_waiting = False
             asyncio.get_running_loop().remove_reader(self._socket)

@@ -99,4 +99,7 @@ def _wal_warnings(wal: Any) -> Iterator[str]:
     elif wal.safe_wal_bytes is None:
         yield "max_slot_wal_keep_size is not set, so a stopped connector can fill the database's disk"
     elif wal.safe_wal_bytes < wal.retained_wal_bytes:
-        yield "the slot holds more than half of max_slot_wal_keep_size, and is lost when it exceeds it"
+        yield (
+            "the slot retains more than half of max_slot_wal_keep_size; "
+            "at that limit, PostgreSQL invalidates the slot"
+        )

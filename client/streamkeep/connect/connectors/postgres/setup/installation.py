@@ -37,8 +37,9 @@ class Installation:
         self._publication = Publication(database, names, needs_truncate=settings.on_truncate != "ignore")
 
     async def check(self) -> None:
-        """Raise SetupError with every problem of the server, tables and publication, and change nothing. The
-        suggested SQL is safe to run in the order given."""
+        """Check the server, the tables and the publication without changing anything, and raise one
+        SetupError that lists all problems. The SQL that it suggests is safe to run in the order given.
+        """
         found = await look_up(self.database, self.names.topics.values(), self.names.publication)
         tables = {name: table for name, table in found.items() if table}
         await self._warn(tables)
@@ -66,9 +67,10 @@ class Installation:
             raise _lost_changes(gap)
 
     async def unpublish_unsafe_and_check(self) -> None:
-        """Unpublish the tables whose publication blocks UPDATE and DELETE, and then run `check`.
+        """Remove from the connector's publication any table on which PostgreSQL rejects UPDATE and DELETE
+        because it is published, and then run `check`.
 
-        A table gets into that state if its primary key is dropped, for example.
+        That happens to a table whose primary key is dropped, for example.
         """
         for name in await self._publication.withdraw_unsafe_tables():
             _log.warning(
@@ -150,9 +152,12 @@ class Installation:
         return self.slot.gap_after(stored, slot)
 
     async def _owns_slot(self) -> bool:
-        """Return whether the replication slot belongs to this connector. A default slot name contains the
-        connector's id. A name that the user chose proves nothing, so such a slot counts only if the
-        connector's publication exists too, as a sign that the connector has been set up before."""
+        """Return whether the replication slot is assumed to belong to this connector.
+
+        A slot with the default name does, because that name contains the connector's id. A slot that the user
+        named is assumed to if the publication exists. That shows an earlier setup only if the connector
+        manages the publication: with the `publication` setting, the result is true for anyone's slot.
+        """
         return not self.settings.slot or bool(await self._publication.oid())
 
 

@@ -22,7 +22,9 @@ select current_user as role, datname as database, current_setting('wal_level') a
 from pg_roles, pg_database where rolname = current_user and datname = current_database()
 """
 _CONNECTIONS_WHILE_COPYING = 2
-"""Copying a table uses this many ordinary connections, plus as many replication connections."""
+"""The number of ordinary connections that the connector has open while it copies a table. It also has the
+same number of replication connections.
+"""
 _COMPLETE_ENCODINGS = ("UTF8", "LATIN1", "LATIN2", "LATIN9")
 
 

@@ -126,7 +126,7 @@ class Publication:
         fix = f"{self._alter} SET ({_ALL_OPERATIONS})"
         if state.pubinsert and state.pubupdate and state.pubdelete:
             return problem('The publication omits TRUNCATE. Set on_truncate = "ignore", or run:', fix)
-        # The connector's own tables are not at risk: the problems reported before this one fix them.
+        # The connector's own tables are not at risk, because the SQL suggested before this fixes them.
         at_risk = [name for name, is_filtered in published.items() if is_filtered]
         at_risk += await self._unsafe(published.keys() - self._tables)
         if not at_risk or (state.pubupdate and state.pubdelete):
