@@ -1,7 +1,10 @@
-"""Computes target assignments and hands partitions over as they are released. Pure.
+"""Computes a consumer group's target assignment, and moves partitions to their new owners (KIP-848).
 
-A partition is held by at most one member. Its target owner receives it only after the previous holder has
-released it or left the group. These functions return changes, which take effect when they are applied.
+A partition is owned by at most one member. The member to which the target assignment gives a partition
+receives it only after the previous owner has released it or left the group.
+
+The functions return `__consumer_offsets` records (changes) for the caller to write and apply.
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -18,7 +21,10 @@ from streamkeep_proto.v1.group_records_pb2 import GroupRecord
 
 
 def rebalance(group: Group, topics: Topics) -> list[Change]:
-    """Compute a new target assignment. Partitions that no member holds are assigned immediately."""
+    """Compute a new target assignment for the group, and return the changes that store it.
+
+    Partitions that no member owns go to their new owners immediately.
+    """
     assignor = choose_assignor(group)
     targets: dict[str, frozenset[Partition]] = {}
     if group.members:
@@ -48,8 +54,9 @@ def hand_over(
 ) -> Iterator[Change]:
     """Yield a new assignment record for each member whose current or target assignment changes.
 
-    A member gives up its partitions in `released`, and receives those of its target partitions that nobody
-    holds. `epoch` is the group's assignment epoch.
+    A member gives up its partitions in `released`, and receives those of its target partitions that no member
+    owns. `targets` has the new target assignments by member id, if there are any. `epoch` is the group's
+    assignment epoch.
     """
     targets, released = targets or {}, released or {}
     free = {partition for partitions in released.values() for partition in partitions}
@@ -59,7 +66,7 @@ def hand_over(
         given_up = released.get(member.member_id, ())
         held = {each: since for each, since in member.held.items() if each not in given_up}
         new = [each for each in sorted(target) if each in free or each not in group.holders]
-        if has_ties:  # a unit moves as a whole, so wait for all partitions with the same number
+        if has_ties:  # Equally numbered partitions of co-partitioned topics must move together.
             awaited = {number for _, number in target.difference(held, new)}
             new = [each for each in new if each[1] not in awaited]
         if new or target != member.target or len(held) < len(member.held) or not member.epoch:

@@ -50,8 +50,11 @@ from streamkeep_proto.v1.groups_pb2 import (
 
 MAX_HEARTBEAT_MS = 3_000
 GATHER_S = 0.05
-"""How long a new group waits for another member before its first assignment. Consumers tend to start
-together, and the first one would otherwise have to release most of its partitions again."""
+"""How long a new group waits for another member before it computes its first assignment.
+
+Consumers tend to start together, and the first one would otherwise have to release most of its partitions
+again.
+"""
 GATHER_AT_MOST_S = 0.2
 
 _logger = logging.getLogger(__name__)
@@ -60,7 +63,7 @@ _logger = logging.getLogger(__name__)
 class ConsumerGroups:
     """Manages the members of the consumer groups in one `__consumer_offsets` partition.
 
-    A method that raises StreamkeepError has changed nothing.
+    Its methods raise StreamkeepError if they refuse a request, or cannot append a change to the log.
     """
 
     def __init__(self, store: GroupStore, orphans: OrphanAborts, environment: GroupEnvironment) -> None:
@@ -82,8 +85,9 @@ class ConsumerGroups:
     def start(self) -> None:
         """Start serving once the groups are loaded from the log.
 
-        Members get their session timeout plus `takeover_s` to reconnect. For `takeover_s`, the broker that
-        hosted the groups before may not know that it was replaced, and may still answer heartbeats.
+        Members get their session timeout to reconnect, plus the time (`GroupEnvironment.takeover_s`) for
+        which the previous group coordinator may not know that it was replaced, and may still answer
+        heartbeats.
         """
         now_s = self._clock.monotonic() + self._environment.takeover_s()
         for group in self._store.groups:
@@ -122,7 +126,7 @@ class ConsumerGroups:
             group, request, session_timeout_ms=timeout_ms, now_ms=now_ms, principal=principal, host=host
         )
         self._store.write(changes)
-        if not changes:  # A member that reconnects gets committed offsets, and a renewed session.
+        if not changes:  # The response has committed offsets and renews the session, so it must not be stale.
             self._store.confirm_leadership()
         if principal and request.subscription.pattern:  # Its ACLs may have changed since it last joined.
             self._must_check_topics = True
@@ -187,8 +191,7 @@ class ConsumerGroups:
         self._rebalances.schedule(group)
 
     def owns(self, group_name: str, member_id: str, owned: OwnedPartitions) -> None:
-        """Record which partitions the member still owns, and hand the released ones to their target
-        owners."""
+        """Record which partitions the member still owns, and give those it released to their new owners."""
         group, member, presence = self._find(group_name, member_id)
         partitions = ((topic.topic_id, number) for topic in owned.topics for number in topic.partitions)
         presence.owns(partitions, owned.assignment)
@@ -198,7 +201,11 @@ class ConsumerGroups:
         )
 
     def leave(self, group_name: str, member_id: str, request: LeaveGroup) -> None:
-        """Handle a request to leave, and end the member's session once the result is stored."""
+        """Handle a member's request to leave, and end its session once the change is replicated.
+
+        A static member that sets `request.keeps_place` stays in the group, with its partitions, until its
+        session times out.
+        """
         group, member, presence = self._find(group_name, member_id)
         stream = presence.stream
         if request.keeps_place and member.about.instance_id:

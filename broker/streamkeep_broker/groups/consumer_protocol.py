@@ -1,4 +1,4 @@
-"""Reads and writes the subscriptions and assignments of Kafka's consumers. Pure.
+"""Reads and writes the subscriptions and assignments of Kafka's consumers. This module performs no I/O.
 
 The classic protocol carries subscriptions and assignments as opaque bytes, but the broker needs the topic
 names in them to expire offsets and describe groups. All versions of the format begin with the same fields, so

@@ -1,4 +1,7 @@
-"""Builds the assignments and group descriptions that are sent to members and operators. Pure."""
+"""Builds the assignments and group descriptions that are sent to members and operators.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,10 @@ _CLASSIC_STATES = {CLASSIC_STABLE: GROUP_STABLE, CLASSIC_COMPLETING_REBALANCE: G
 
 
 def make_assignment(group: Group, member: Member, topics: Topics, number: int) -> Assignment:
-    """Return the partitions that the member may read, with the group's committed offset for each."""
+    """Build the message that tells a member which partitions it may read, with their committed offsets.
+
+    `number` is the message's sequence number on the member's stream.
+    """
     assignment = Assignment(
         number=number, member_epoch=member.epoch, offsets_are_provisional=group.offsets_are_provisional
     )
@@ -116,7 +122,7 @@ def list_partitions(partitions: Iterable[Partition], topics: Topics) -> list[Top
 
 
 def classic_partitions(group: Group, member: ClassicMember, topics: Topics) -> list[Partition]:
-    """Return the existing partitions that the leader has assigned to a consumer in a classic group."""
+    """Return the partitions assigned to a consumer in a classic group, omitting any that do not exist."""
     if group.record.protocol_type != CONSUMER:
         return []
     return [

@@ -1,8 +1,8 @@
-"""Group state as built from its records: members, current and target assignments, and committed offsets.
-Pure.
+"""The in-memory state of groups: their members, current and target assignments, and committed offsets.
 
-One method, `apply`, handles both replayed records and live changes. A broker that takes over a group
-therefore rebuilds exactly the state that the previous broker had.
+The state is built from `__consumer_offsets` records. `Groups.apply` handles both replayed records and live
+changes, so a broker that takes over a group rebuilds exactly the state that the previous broker had.
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -69,15 +69,13 @@ class Member:
         self.about = about
         self.epoch = 0
         self.held: Mapping[Partition, int] = {}
-        """The partitions that the member owns, each with the member epoch in which it received the
-        partition.
-        """
+        """The partitions that the member owns, each with the member epoch in which it was assigned."""
         self.target: frozenset[Partition] = frozenset()
         """The member's target assignment."""
 
     @property
     def readable(self) -> list[Partition]:
-        """The partitions that the member may read, sorted."""
+        """The partitions that the member owns and that are not being revoked, sorted. It may read these."""
         return sorted(self.target.intersection(self.held))
 
     @property
@@ -99,9 +97,7 @@ class ClassicMember:
         self.size_bytes = about.ByteSize()
 
     def metadata(self, protocol_name: str) -> bytes:
-        """Return the member's metadata for this protocol, or empty bytes if it does not support the
-        protocol.
-        """
+        """Return the member's JoinGroup metadata for a protocol, or empty bytes if it does not support it."""
         return next((each.metadata for each in self.about.protocols if each.name == protocol_name), b"")
 
     @cached_property
@@ -112,7 +108,7 @@ class ClassicMember:
 
     @cached_property
     def assigned(self) -> Mapping[str, Sequence[int]]:
-        """A consumer's partitions by topic name."""
+        """The partition numbers assigned to the member, by topic name, if it is a consumer."""
         return decode_assignment(self.about.assignment)
 
 
@@ -146,8 +142,9 @@ class Group:
         self.producers: dict[int, GroupProducerRecord] = {}
         """The transactional producers that commit offsets for the group, by producer id."""
         self.unclaimed: dict[str, MemberAssignmentRecord] = {}
-        """Assignments that were loaded before their member's record, as can happen after compaction, by
-        member id.
+        """Assignments that were replayed before the record of their member, by member id.
+
+        Compaction can leave the records in that order.
         """
         self.queue: QueueDefinition | None = None
         """The definition of the work queue, if the group is one. A queue's members own no partitions."""
@@ -174,7 +171,7 @@ class Group:
             raise InconsistentGroupProtocolError(f"group {self.name} is in use by {self.kind.value}")
 
     def principal_of(self, member_id: str) -> str:
-        """Return the principal that may act as this member, or an empty string if anybody may."""
+        """Return the principal that may act as this member, or an empty string if any principal may."""
         member = self.members.get(member_id) or self.classic_members.get(member_id)
         return "" if member is None else member.about.principal
 
@@ -304,8 +301,10 @@ class Groups:
         return self._groups.get(name)
 
     def apply(self, changes: Sequence[Change]) -> None:
-        """Apply the records. Raises UnsupportedFeatureError for a record type that this version does not
-        know."""
+        """Apply `__consumer_offsets` records to the groups in memory.
+
+        Raises UnsupportedFeatureError for a record type that this broker version does not know.
+        """
         for key, value in changes:
             kind = key.WhichOneof("key")
             if kind is None:

@@ -1,8 +1,8 @@
-"""Hosts the groups of the `__consumer_offsets` partitions that this broker leads.
+"""The group coordinator: serves the groups of the `__consumer_offsets` partitions that this broker leads.
 
 Each partition has a `GroupShard`, which handles what all groups have in common: their records, committed
-offsets and expiry. `ConsumerGroups` and `ClassicGroups` each implement one membership protocol, and write
-their changes through the shard's store.
+offsets and expiry. It delegates membership to `ConsumerGroups` (broker-side assignment), `HeartbeatMembers`
+(Kafka's KIP-848 clients) and `ClassicGroups` (Kafka's classic protocol), and work queues to `Queues`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from streamkeep_proto.v1.groups_pb2 import CommitFailure, GroupInfo, TopicOffset
 EXPIRY_S = 600.0
 """The interval between scans for expired offsets."""
 GROUPS_AT_ONCE = 100
-"""The number of groups processed before yielding to the event loop."""
+"""The number of groups checked for expired offsets before yielding to the event loop."""
 
 
 class GroupShard:
@@ -60,12 +60,12 @@ class GroupShard:
         kafka_sender: Identity | None = None,
         validate_only: bool = False,
     ) -> list[CommitFailure]:
-        """Write the valid offsets and return the failures of the others.
+        """Commit the valid offsets in `topics` for the group `name`, and return the failures of the others.
 
         The caller must wait until the write is replicated before it responds. Raises StreamkeepError if the
         client may not commit for the group at all.
 
-        A commit over the Kafka protocol has `kafka_sender` in place of the member id and epoch.
+        For a commit over the Kafka protocol, pass `kafka_sender` instead of `member_id` and `member_epoch`.
         """
         group = self.store.existing_or_empty(name)
         if kafka_sender is not None and kafka_sender.claims_membership:
@@ -147,9 +147,7 @@ class GroupShard:
 
 
 class GroupHost(Host[GroupShard]):
-    """The equivalent of Kafka's group coordinator: serves the groups of the offsets partitions that this
-    broker leads.
-    """
+    """The group coordinator: serves the `__consumer_offsets` partitions that this broker leads."""
 
     topic = OFFSETS_TOPIC
     loading_error = GroupLoadingError
@@ -166,9 +164,7 @@ class GroupHost(Host[GroupShard]):
         return self._serving(partition_of_group(key), f"group {key}")
 
     def image_changed(self, image: ClusterImage) -> None:
-        """Rebalance the groups whose topics have changed, and tell the work queues about new partition
-        leaders.
-        """
+        """Apply new cluster metadata: rebalance groups whose topics changed, and notify the work queues."""
         if self.topics.update(image):
             for shard in self:
                 shard.consumers.topics_changed()
@@ -176,12 +172,12 @@ class GroupHost(Host[GroupShard]):
             shard.queues.image_changed()
 
     def stop_queues(self) -> None:
-        """Stop the queues' tasks at shutdown."""
+        """Stop the background tasks of all work queues, because the broker is shutting down."""
         for shard in self:
             shard.queues.stop()
 
     def add_leader_hint(self, group: str, error: Error) -> None:
-        """If `error` is NOT_LEADER, add the broker that hosts the group, so the client can retry there."""
+        """If `error` is NOT_LEADER, add the group's coordinator to it, so the client can retry there."""
         topic = self.topics.image.topic(OFFSETS_TOPIC)
         if error.code == NOT_LEADER and topic is not None and topic.partitions:
             hint = leader_hint(self.topics.image, topic.partitions[partition_of_group(group)])

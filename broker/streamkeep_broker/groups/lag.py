@@ -1,4 +1,7 @@
-"""Consumer lag per group and topic, and how long each group has made no progress. Pure."""
+"""Computes consumer lag per group and topic, and for how long each group has made no progress.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -34,8 +37,11 @@ class GroupPositions(NamedTuple):
 
 
 class TopicLag(NamedTuple):
-    """One group's lag in one topic. `stalled_s` is the longest time for which one of the partitions has had
-    unread records and an unchanged committed offset."""
+    """One group's lag in one topic, in `records`.
+
+    `stalled_s` is the longest time for which one of the partitions has had unread records and an unchanged
+    committed offset.
+    """
 
     group: str
     members: int
@@ -53,7 +59,7 @@ class LagTracker:
     def __init__(self) -> None:
         self._previous: dict[tuple[str, Partition], tuple[int, float]] = {}
         self._current: dict[tuple[str, Partition], tuple[int, float]] = {}
-        """For each partition with lag: the committed offset, and when it was first seen with lag."""
+        """The committed offset of each lagging group and partition, and since when it has lagged there."""
 
     def begin_round(self) -> None:
         self._previous, self._current = self._current, {}

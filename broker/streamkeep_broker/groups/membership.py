@@ -1,7 +1,7 @@
-"""Group membership: joining, rejoining, replacing a static member, and leaving. Pure.
+"""Handles members that join, rejoin, replace a static member, or leave a group with broker-side assignment.
 
-These functions only return changes, which the caller applies. A change that needs a rebalance raises the
-group epoch.
+The functions return `__consumer_offsets` records (changes) for the caller to write and apply. A change that
+needs a rebalance increments the group epoch. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def join(
     principal: str = "",
     host: str = "",
 ) -> list[Change]:
-    """Return the changes for a new or rejoining member. There are none if it rejoins unchanged."""
+    """Return the changes that add or update a joining member, or an empty list if it rejoins unchanged."""
     about = ConsumerMemberRecord(
         instance_id=request.instance_id,
         client_id=request.client_id,
@@ -101,7 +101,7 @@ def join(
 
 
 def resubscribe(group: Group, member: Member, subscription: Subscription) -> list[Change]:
-    """Return the changes for a member's new topics or assignor."""
+    """Return the changes that store a member's new subscription, and trigger a rebalance if it differs."""
     check_subscription(subscription)
     about = ConsumerMemberRecord()
     about.CopyFrom(member.about)
@@ -121,7 +121,7 @@ def leave(group: Group, member: Member, reason: LeaveReason.ValueType, *, now_ms
 
 
 def raise_epoch(group: Group, *, departure: Departure | None = None, empty_since_ms: int = 0) -> Change:
-    """Return the change that raises the group epoch, which triggers a rebalance."""
+    """Return the change that increments the group epoch, which triggers a rebalance."""
     record = GroupRecord(
         protocol_type=CONSUMER if group.queue is None else group.record.protocol_type,
         group_epoch=group.record.group_epoch + 1,

@@ -1,4 +1,4 @@
-"""Validates offset commits and expires committed offsets. Pure.
+"""Validates offset commits and expires committed offsets. This module performs no I/O.
 
 A commit is accepted or rejected per partition. A member may commit only partitions that it has owned
 continuously since the epoch in the commit; otherwise another member may have made progress in between.
@@ -48,7 +48,7 @@ most seconds late.
 
 
 class Commit(NamedTuple):
-    """The outcome of an offset commit."""
+    """The outcome of an offset commit: the records to write, and the partitions that were rejected."""
 
     changes: list[Change]
     failures: list[CommitFailure]
@@ -65,10 +65,10 @@ def commit(
     negative_deletes: bool = False,
     accepts_unowned: bool = False,
 ) -> Commit:
-    """Validate each offset and return the changes and failures. Call `check_committer` first.
+    """Validate an offset commit by `member`, or by a non-member. Call `check_committer` first.
 
-    With `negative_deletes`, a negative offset deletes the committed offset, as Kafka's clients expect.
-    With `accepts_unowned`, the member may also commit partitions that no member owns.
+    With `negative_deletes`, a negative offset deletes the committed offset, as Kafka's clients expect. With
+    `accepts_unowned`, the member may also commit partitions that no member owns.
     """
     changes, failures = [], []
     unstable = group.unstable
@@ -103,8 +103,11 @@ def offset_record(item: PartitionOffset, now_ms: int) -> OffsetRecord:
 
 
 def check_stable(unstable: Mapping[Partition, str], partitions: Iterable[Partition] | None = None) -> None:
-    """Raise UnstableOffsetsError if one of these partitions (by default, any) has a pending transactional
-    offset."""
+    """Raise UnstableOffsetsError if one of `partitions` has an offset pending in an open transaction.
+
+    `unstable` maps the partitions with pending offsets to their transactional ids. By default, all partitions
+    are checked.
+    """
     for each in unstable if partitions is None else partitions:
         if each in unstable:
             raise UnstableOffsetsError(
@@ -131,8 +134,11 @@ def check_committer(group: Group, member_id: str) -> Member | None:
 
 
 def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: Topics) -> list[Change]:
-    """Return tombstones for these offsets. Raises GroupSubscribedError if a member reads any of the
-    topics."""
+    """Return tombstones for the group's committed offsets of these partitions.
+
+    Raises GroupSubscribedError if a member subscribes to one of the topics, and UnstableOffsetsError if one
+    of the partitions has an offset pending in a transaction.
+    """
     changes = []
     read = set(_read_topics(group, topics))
     for topic in partitions:
@@ -151,7 +157,11 @@ def delete_offsets(group: Group, partitions: Iterable[TopicPartitions], topics: 
 
 
 def delete_group(group: Group) -> list[Change]:
-    """Return tombstones for the group and its offsets. Raises GroupNotEmptyError if it has members."""
+    """Return tombstones for all of the group's records, including its offsets.
+
+    Raises GroupNotEmptyError if it has members, and UnstableOffsetsError if it has offsets pending in a
+    transaction.
+    """
     if group.member_count:
         raise GroupNotEmptyError(f"group {group.name} still has {group.member_count} members")
     check_stable(group.unstable)
@@ -213,7 +223,10 @@ def _check_offset(image: ClusterImage, partition: Partition, item: PartitionOffs
     if partition[1] >= len(topic.partitions):
         raise UnknownPartitionError(f"topic {topic.name} has only {len(topic.partitions)} partitions")
     if item.offset < 0 or item.leader_epoch < 0:
-        raise InvalidRequestError(f"offset {item.offset} cannot be committed: it is negative")
+        raise InvalidRequestError(
+            f"cannot commit offset {item.offset} with leader epoch {item.leader_epoch}: "
+            "neither may be negative"
+        )
     if len(item.metadata.encode()) > MAX_OFFSET_METADATA_BYTES:
         raise OffsetMetadataTooLargeError(
             f"offset metadata is {len(item.metadata.encode())} bytes, more than {MAX_OFFSET_METADATA_BYTES}"

@@ -44,7 +44,7 @@ class OrphanAborts:
 
     async def _abort(self, group: Group, producer_id: int, record: GroupProducerRecord) -> None:
         try:
-            await self._store.wait_until_stored()  # The removal must be final first.
+            await self._store.wait_until_stored()  # Abort only once the member's removal is replicated.
             await self._abort_transaction(record.transactional_id, record.incarnation_id)
             current = group.producers.get(producer_id)
             if current is not None and current.member_id == record.member_id:

@@ -1,4 +1,4 @@
-"""Offsets that are committed in a transaction (KIP-447). Pure.
+"""Handles consumer offsets that are committed in a transaction (KIP-447). This module performs no I/O.
 
 The offsets are validated like any commit. They then wait in a record that the group stores for each
 transactional producer, until a transaction marker commits or discards them.
@@ -169,7 +169,10 @@ def is_committing(record: GroupProducerRecord, marker: WriteMarkersRequest) -> b
 
 
 def orphans(group: Group) -> dict[int, GroupProducerRecord]:
-    """Return, by id, the producers whose member was removed and whose transaction may still be open."""
+    """Return the transactional producers whose group member was removed, by producer id.
+
+    Their transactions may still be open, and must be aborted.
+    """
     return {
         producer_id: record
         for producer_id, record in group.producers.items()

@@ -1,6 +1,6 @@
-"""A member's in-memory session state: its liveness and the assignments sent to it. Pure.
+"""The in-memory session state of a group member: whether it is alive, and which assignments it was sent.
 
-Times are monotonic, in seconds.
+Times are monotonic, in seconds. This module performs no I/O.
 """
 
 # After a coordinator change, every member gets a full session timeout to reconnect. The timeout is extended
@@ -17,7 +17,7 @@ from streamkeep_proto.v1.groups_pb2 import DISCONNECTED, SILENT, LeaveReason, Me
 
 
 class MemberStream(Protocol):
-    """The connection to a member."""
+    """The connection over which the group coordinator pushes messages to one group member."""
 
     @property
     def peer(self) -> str:
@@ -55,7 +55,8 @@ class Presence:
         self.broken_at_s: float | None = None
         """When the member's stream broke.
 
-        It is None while connected, and just after this broker took the group over.
+        It is None while the member is connected, and also if it has not connected since this broker took over
+        the group.
         """
         self.processing_since_s: float | None = None
         """When the application began processing its current records."""

@@ -1,7 +1,7 @@
-"""Encodes and decodes the records of `__consumer_offsets`. Pure.
+"""Builds, encodes and decodes the records of `__consumer_offsets`. This module performs no I/O.
 
-A change is a key with its new value, or None for a tombstone. The format is documented in
-protos/streamkeep_proto/v1/group_records.proto.
+A `Change` is one record before serialization: a key with its new value, or with None for a tombstone. The
+format is documented in protos/streamkeep_proto/v1/group_records.proto.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ Change = tuple[GroupRecordKey, GroupRecordValue | None]
 
 
 def group_change(group: str, record: GroupRecord | None) -> Change:
-    """Return a change to the group's own record."""
+    """Return the record that stores a group's own state, such as its epoch, or deletes it if None."""
     value = None if record is None else GroupRecordValue(group=record)
     return GroupRecordKey(group=GroupKey(group=group)), value
 
 
 def member_change(group: str, member_id: str, about: ConsumerMemberRecord | None) -> Change:
-    """Return a change to a member's metadata."""
+    """Return the record that stores a member's subscription and settings, or deletes the member if None."""
     value = None if about is None else GroupRecordValue(consumer_member=about)
     return GroupRecordKey(member=MemberKey(group=group, member_id=member_id)), value
 
@@ -53,25 +53,28 @@ def classic_member_change(group: str, member_id: str, record: ClassicMemberRecor
 
 
 def assignment_change(group: str, member_id: str, record: MemberAssignmentRecord | None) -> Change:
-    """Return a change to a member's current and target assignments."""
+    """Return the record that stores a member's current and target assignments, or deletes them if None."""
     value = None if record is None else GroupRecordValue(assignment=record)
     return GroupRecordKey(assignment=MemberKey(group=group, member_id=member_id)), value
 
 
 def offset_change(group: str, topic_id: bytes, partition: int, record: OffsetRecord | None) -> Change:
-    """Return a change to a committed offset."""
+    """Return the record that stores a group's committed offset for a partition, or deletes it if None."""
     value = None if record is None else GroupRecordValue(offset=record)
     return GroupRecordKey(offset=OffsetKey(group=group, topic_id=topic_id, partition=partition)), value
 
 
 def producer_change(group: str, producer_id: int, record: GroupProducerRecord | None) -> Change:
-    """Return a change to the group's record of a transactional producer."""
+    """Return the record that stores a transactional producer's state in a group, or deletes it if None.
+
+    That state includes the offsets that are pending in the producer's open transaction.
+    """
     value = None if record is None else GroupRecordValue(producer=record)
     return GroupRecordKey(producer=GroupProducerKey(group=group, producer_id=producer_id)), value
 
 
 def queue_change(group: str, definition: QueueDefinition | None) -> Change:
-    """Return a change to the definition of a work queue."""
+    """Return the record that stores the definition of a work queue, or deletes it if None."""
     value = None if definition is None else GroupRecordValue(queue=definition)
     return GroupRecordKey(queue=GroupKey(group=group)), value
 

@@ -17,20 +17,19 @@ from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Clock
 
 BATCH_BYTES = MIB
-"""The size limit of one batch of group records.
+"""The size at which a write of group records is split into another batch.
 
-Larger writes are split, and a crash may lose the later batches.
+A crash may lose the later batches of such a write.
 """
 
 BARRIER_KEY, _ = to_record(group_change("", None))
-"""The key of a tombstone that is written only to have followers acknowledge it, which confirms leadership. It
-changes nothing, because no group has an empty name.
+"""The key of a tombstone that is written only so that the followers' acknowledgements confirm leadership.
+
+The tombstone deletes nothing, because no group has an empty name.
 """
 
 AbortTransaction = Callable[[str, bytes], Awaitable[None]]
-"""Aborts a producer's open transaction, given its transactional id and incarnation id, and waits for the
-abort.
-"""
+"""Aborts a producer's open transaction, given its transactional id and incarnation id, and waits for that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,8 +44,9 @@ class GroupEnvironment:
     grace_ms: int
     offset_retention_ms: int
     has_lease: Callable[[], bool]
-    """Returns whether this broker's lease is valid, so that no other broker can have taken over its
-    partitions.
+    """Returns whether this broker's lease from the cluster's active coordinator is still valid.
+
+    While it is, no other broker can have taken over this broker's partitions.
     """
     takeover_s: Callable[[], float]
     """Returns for how many seconds after an election a partition's old leader may still act as its leader."""
@@ -80,7 +80,8 @@ class GroupStore(Store):
     def write(self, changes: Iterable[Change]) -> None:
         """Append the changes to the log, in one or more batches, and apply them to the groups in memory.
 
-        If appending a batch raises StreamkeepError, the changes in that batch are not applied.
+        If appending a batch raises StreamkeepError, the earlier batches stay applied, and the rest is
+        dropped.
         """
         for batch, records in _batches(changes):
             self.append(records)

@@ -1,4 +1,7 @@
-"""Resolves subscriptions, by name and by pattern, against the cluster's current topics. Pure."""
+"""Resolves subscriptions, by name and by pattern, against the cluster's current topics.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -121,8 +124,9 @@ def compile_pattern(pattern: str) -> Any:
 
 
 def tied_topics(subscriptions: Iterable[Subscription], names: Iterable[str]) -> list[tuple[str, ...]]:
-    """Split topic names into sorted groups, keeping together those that any subscription declares
-    co-partitioned.
+    """Split topic names into sorted tuples, with topics that any subscription co-partitions in one tuple.
+
+    For example, if a subscription ties `a` and `b`, the names a, b and c give `[("a", "b"), ("c",)]`.
     """
     together = {name: frozenset([name]) for name in names}
     for subscription in subscriptions:

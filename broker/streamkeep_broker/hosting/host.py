@@ -1,7 +1,8 @@
-"""Runs a group or transaction coordinator's *shards*, and routes requests to them.
+"""The base class of the group and transaction coordinators, which keep their state in an internal topic.
 
-A shard is the in-memory state of one partition of an internal topic that this broker leads. It lives for one
-leader epoch. It corresponds to Kafka's CoordinatorShard, and `Host` to CoordinatorRuntime.
+`Host` corresponds to Kafka's CoordinatorRuntime. It routes each request to a *shard* (Kafka's
+CoordinatorShard), which is the in-memory state of one internal topic partition that this broker leads. A
+shard is discarded when the partition's leader epoch changes.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class Shard(Protocol):
         ...
 
     def stop(self, error: StreamkeepError, /) -> None:
-        """Cancel all work, and end open sessions with `error`. The store is already closed."""
+        """Cancel all work, and end open client sessions with `error`. `store` has been closed already."""
         ...
 
 
@@ -73,7 +74,8 @@ class Host(ABC, Generic[S]):
         self._shards: dict[int, S] = {}
         self._loading: set[int] = set()
         self._unsupported: dict[int, UnsupportedFeatureError] = {}
-        """The partitions that will never finish loading, because they hold records of a newer version."""
+        """The partitions that will never finish loading, because a newer broker version wrote some records.
+        """
 
     @abstractmethod
     def find(self, key: str) -> S:
@@ -97,7 +99,8 @@ class Host(ABC, Generic[S]):
     def __iter__(self) -> Iterator[S]:
         """Iterate over the state machines of the partitions that have finished loading.
 
-        The caller may await during the iteration; a partition that loses leadership meanwhile is skipped.
+        The caller may await during the iteration. A partition that this broker stops leading in the meantime
+        is skipped.
         """
         for partition in sorted(self._shards):
             if partition in self._shards and partition not in self._loading:
@@ -185,9 +188,7 @@ class Host(ABC, Generic[S]):
         self._loading.add(partition)
 
     def replay(self, partition: int, records: Iterable[Record]) -> None:
-        """Apply the next records of an internal topic's partition to the in-memory state that is being
-        loaded.
-        """
+        """Apply the next stored records of a partition that is loading to its state machine."""
         if partition not in self._unsupported:
             try:
                 self._shards[partition].replay(records)

@@ -1,8 +1,9 @@
-"""Connects a `Host` to the partitions of its internal topic: leadership changes, replay and appends.
+"""Connects a group or transaction coordinator (a `Host`) to the partitions of its internal topic.
 
 When this broker becomes a partition's leader, the host's `elected` is called, then `replay` with the existing
-records, oldest first, and then `loaded`. `resigned` is called once, at any time after `elected`. A new leader
-epoch on the same broker causes `resigned` followed by `elected`.
+records, oldest first, and then `restore` and `loaded`. `resigned` is called when the leadership ends, which
+may be at any time after `elected`. A new leader epoch on the same broker causes `resigned` followed by
+`elected`.
 
 Only records below the high watermark are replayed, and `loaded` is called only once the watermark has passed
 all records of earlier epochs, so replayed state is never rolled back.
@@ -46,8 +47,8 @@ class InternalTopic:
     record key `barrier_key`, which is reserved for leadership checks.
     """
 
-    # Followers of an older version can confirm this broker's leadership only by acknowledging a record. The
-    # check then appends a tombstone with the key `barrier_key`.
+    # Followers that run an older broker version can confirm this broker's leadership only by acknowledging a
+    # record. For them, the leadership check appends a tombstone with the key `barrier_key`.
 
     def __init__(
         self,
@@ -70,9 +71,7 @@ class InternalTopic:
         self._loads: dict[int, asyncio.Task[None]] = {}
 
     def start(self) -> None:
-        """Start telling the group or transaction coordinator which partitions this broker leads.
-        Idempotent.
-        """
+        """Start reporting leadership changes to the coordinator. Calling this again has no effect."""
         if not self._is_started:
             self._is_started = True
             self._partitions.on_leadership.append(self._leadership_changed)

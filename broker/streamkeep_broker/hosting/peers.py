@@ -1,4 +1,4 @@
-"""Calls from one broker to another, or to itself without the network."""
+"""Makes the RPCs that group and transaction coordinators exchange with other brokers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ R = TypeVar("R", bound=Message)
 
 
 class Peers:
-    """Makes RPCs to the brokers of the cluster. A call to this broker itself bypasses the network.
+    """Makes RPCs to the brokers of the cluster. A unary call to this broker itself bypasses the network.
 
     `local_handler` returns this broker's own handler for an RPC method.
     """
@@ -43,7 +43,7 @@ class Peers:
         self._channels: dict[int, tuple[str, Channel]] = {}
         self._is_closed = False
         self._waiting: dict[asyncio.Timeout, int] = {}
-        """The calls in flight, each with its target broker."""
+        """The target broker id of each call in flight, keyed by the call's timeout."""
 
     def image_changed(self, image: ClusterImage) -> None:
         """Store new cluster metadata, and time out the pending calls to brokers that are now fenced.
@@ -70,7 +70,7 @@ class Peers:
                 channel = await self._channel(broker_id)
                 return await channel.call(method, request, timeout_s=CALL_TIMEOUT_S)
         except TimeoutError:
-            raise TimedOutError(f"broker {broker_id} has not answered") from None
+            raise TimedOutError(f"broker {broker_id} did not respond in time") from None
         except RpcError as error:
             raise from_rpc(error) from None
         finally:

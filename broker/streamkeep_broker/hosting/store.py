@@ -48,10 +48,7 @@ class ShardLog(Protocol):
 
 class _Waiter(NamedTuple):
     operation: int
-    """The sequence number of the operation that this callback waits for.
-
-    An operation is an append, or a check that this broker still leads the partition.
-    """
+    """The sequence number of the append or leadership check that the callbacks are waiting for."""
     on_stored: Callable[[], None]
     on_error: Callable[[StreamkeepError], None] | None
 
@@ -76,7 +73,7 @@ class Store:
 
     @property
     def in_doubt(self) -> bool:
-        """Whether the latest append, or check that this broker is still leader, has yet to succeed."""
+        """Whether the latest append or leadership check is still pending, or has failed."""
         return self._last_succeeded < self._last_started
 
     # --- operations ---
@@ -108,9 +105,7 @@ class Store:
             self.confirm_leadership()
 
     def close(self, error: StreamkeepError) -> None:
-        """Fail all current and future waiters with `error`, because this broker no longer leads the
-        partition.
-        """
+        """Fail all current and future waiters with `error`. Call this when leadership is lost."""
         self._closed_with = error
         waiters, self._waiters = self._waiters, deque()
         for waiter in waiters:
@@ -124,14 +119,12 @@ class Store:
     def when_stored(
         self, on_stored: Callable[[], None], on_error: Callable[[StreamkeepError], None] | None = None
     ) -> None:
-        """Call `on_stored` once all appends so far are replicated and any pending leadership checks have
-        passed.
+        """Call `on_stored` once all appends so far are replicated and all leadership checks have passed.
 
-        On failure, `on_error` is called instead, if given. Callbacks run in registration order, and
-        immediately if nothing is pending.
+        If one of them fails, `on_error` is called instead. Without `on_error`, `on_stored` is still called
+        when a later append or check succeeds. Callbacks run in registration order, and immediately if nothing
+        is pending.
         """
-        # Without `on_error`, a waiter outlasts a failure, and is called when a later append or check
-        # succeeds.
         if self._closed_with is not None:
             if on_error is not None:
                 on_error(self._closed_with)

@@ -1,4 +1,7 @@
-"""Translates between Kafka's ACL bindings and Streamkeep's ACLs, and evaluates Kafka's ACL filters. Pure."""
+"""Translates between Kafka's ACL bindings and Streamkeep's ACLs, and evaluates Kafka's ACL filters.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -35,13 +38,11 @@ OPERATIONS: Final = {
 _RESOURCE_TYPE_CODES: Final = {name: code for code, name in RESOURCE_TYPES.items()}
 _OPERATION_CODES: Final = {name: code for code, name in OPERATIONS.items()}
 _COVERED_OPERATIONS: Final = {10: ("DescribeConfigs", "Describe"), 11: ("AlterConfigs", "Alter")}
-"""Kafka's ACL operations that Streamkeep lacks, by code, each with the Streamkeep operation that includes
-it.
-"""
+"""Kafka's ACL operations that Streamkeep lacks, by code, each with the operation that includes it."""
 
 
 def to_acl(binding: AclCreation) -> Acl:
-    """Return the ACL for one of Kafka's bindings. Raises ValueError if no valid ACL corresponds to it."""
+    """Convert a Kafka ACL binding to a Streamkeep ACL. Raises ValueError if it has no valid equivalent."""
     if binding.operation in _COVERED_OPERATIONS:
         missing, covering = _COVERED_OPERATIONS[binding.operation]
         raise ValueError(f"Streamkeep has no operation {missing}; use {covering}, which includes it")
@@ -66,7 +67,7 @@ def to_acl(binding: AclCreation) -> Acl:
 
 
 def to_binding(acl: Acl) -> AclCreation:
-    """Return an ACL in Kafka's terms."""
+    """Convert a Streamkeep ACL to a Kafka ACL binding."""
     return AclCreation(
         resource_type=_RESOURCE_TYPE_CODES[acl.resource_type],
         resource_name=acl.name or CLUSTER_NAME,
@@ -91,7 +92,7 @@ def check_filter(wanted: AclFilter) -> None:
 
 
 def matches(wanted: AclFilter, binding: AclCreation) -> bool:
-    """Return whether a filter selects a binding. A null name, principal or host matches every binding."""
+    """Return whether an ACL filter selects a binding. A null name, principal or host matches any value."""
     return (
         wanted.principal_filter in (None, binding.principal)
         and wanted.resource_type_filter in (ANY, binding.resource_type)

@@ -41,12 +41,15 @@ _OPERATION_BITS: Final = {
     terms.CLUSTER_ACTION: 1 << 9,
     terms.IDEMPOTENT_WRITE: 1 << 12,
 }
-"""The bits of Kafka's ACL operations. `alter` and `describe` include AlterConfigs and DescribeConfigs."""
+"""The bits that stand for each Streamkeep operation in Kafka's `authorized_operations` fields.
+
+`alter` and `describe` also set the bits of AlterConfigs and DescribeConfigs.
+"""
 _CONFIG_BITS: Final = 1 << 10 | 1 << 11
 
 
 class Peer(Protocol):
-    """The connection on which a request arrived."""
+    """The interface through which a request handler uses the client's connection."""
 
     listener: str
     login: Login | None
@@ -58,23 +61,22 @@ class Peer(Protocol):
     rpcs: Mapping[UnaryMethod[Any, Any], UnaryHandler]
 
     def state(self, make: Callable[[], T]) -> T:
-        """Return this connection's instance of a class, creating it on first use.
+        """Return this connection's instance of the class `make`, creating it on first use.
 
-        If the instance has a `close` method, it is called when the connection ends.
+        Handlers use this to keep state between requests. If the instance has a `close` method, it is called
+        when the connection ends.
         """
         ...
 
     def send_ready_responses(self) -> None: ...
 
     def close(self, reason: str) -> None:
-        """Log the reason, stop reading requests, and close the connection once those already read are
-        answered.
-        """
+        """Log `reason`, stop reading requests, and close the connection after answering pending ones."""
         ...
 
 
 class Call:
-    """One request, from its arrival until its response is sent."""
+    """One Kafka request, from its arrival until its response is sent."""
 
     def __init__(
         self,
@@ -175,9 +177,10 @@ class Call:
     # --- responding ---
 
     def respond(self, response: Any | None) -> None:
-        """Send the response to a pipelined request, or finish it without a response if `response` is None.
+        """Send the request's response, or finish the request without one if `response` is None.
 
-        The response is sent after those of earlier requests. It is discarded if the client has disconnected.
+        Only the handlers of pipelined requests call this; the others return their response. The response is
+        sent after those of earlier requests. It is discarded if the client has disconnected.
         """
         if self.encoded_response is not None:
             return

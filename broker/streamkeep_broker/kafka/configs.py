@@ -1,4 +1,4 @@
-"""Translates topic settings to and from Kafka's names and values. Pure.
+"""Translates topic settings to and from Kafka's names and values. This module performs no I/O.
 
 A *config* is a name and value in Kafka's terms, and a *setting* is one of Streamkeep's.
 """
@@ -46,15 +46,13 @@ IGNORED_CONFIGS: Final = (
     "segment.index.bytes",
     "segment.jitter.ms",
 )
-"""Kafka's topic configs without a counterpart. Provisioning tools pass them along, so they are accepted."""
+"""Kafka's topic configs that Streamkeep lacks. They are accepted, because provisioning tools set them."""
 
 _FIXED_CONFIGS: Final = (
     ("compression.type", "producer", ConfigType.STRING),
     ("remote.storage.enable", "false", ConfigType.BOOLEAN),
 )
-"""Kafka topic configs that have no effect in Streamkeep but that tools read, with the fixed values to
-report.
-"""
+"""Kafka topic configs that tools read but Streamkeep lacks, each with the fixed value that is reported."""
 
 
 @dataclass(slots=True)

@@ -1,7 +1,7 @@
-"""One client's connection: reads requests, runs their handlers, and sends the responses in order.
+"""Serves one Kafka client's connection: reads requests, runs their handlers, and responds in order.
 
-One task serves the connection. Pipelined requests complete through callbacks, so no task, future or timer is
-created per request.
+One task serves the connection. Pipelined (Produce) requests complete through callbacks, so no task, future or
+timer is created per request.
 """
 
 from __future__ import annotations
@@ -35,17 +35,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 MAX_UNANSWERED: Final = 128
-"""Reading stops while this many requests await their responses."""
+"""A connection stops reading requests while this many are waiting for their responses."""
 IDLE_S: Final = 600.0
 """A connection is closed if the broker has waited this long for a request, or for the rest of one."""
 PIECE_BYTES: Final = 128 * KIB
-"""A request above this size is read in pieces of this size, each counted against the broker's memory
-limit.
-"""
+"""Larger requests are read in pieces of this size, each counted against the broker's memory limit."""
 ARRIVAL_S: Final = 60.0
-"""How long a client may take to send a large request, excluding time spent waiting for the broker's memory
-limit.
-"""
+"""How long a client may take to send a large request, not counting the time the broker waits for memory."""
 ABANDONED_S: Final = 5.0
 """How long the requests that a client sent before it disconnected may still run."""
 # Polling is needed because freeing memory may wake only a connection that has nothing to read.
@@ -57,7 +53,7 @@ _logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """What all Kafka connections of a broker share. `routes` is keyed by API key."""
+    """The state that all Kafka connections of a broker share. `routes` is keyed by API key."""
 
     broker: BrokerServices
     routes: Mapping[int, tuple[Route, Handlers]]
@@ -170,7 +166,7 @@ class Connection:
             self._refuse_api_versions(prefix)
             return
         client_id, request = decode_request(route.api, prefix.version, data)
-        del data  # The handler may wait for a long time.
+        del data  # Free the raw request, because the handler may wait for a long time.
         call = await self._begin(route, prefix, client_id)
         response = await route.handler(handlers, request, call)
         if not (route.quota or call.is_charged or prefix.key in HANDSHAKE_KEYS):
@@ -178,7 +174,7 @@ class Connection:
         if response is not None or not route.is_pipelined:
             call.respond(response)
         if not route.is_pipelined:
-            await asyncio.sleep(0)  # A client that sends many requests at once must not block the others.
+            await asyncio.sleep(0)  # A client that sends a burst of requests must not starve other clients.
 
     async def _read(self, size: int) -> bytes:
         self._reading_since_s = self._clock.monotonic()
@@ -261,7 +257,7 @@ class Connection:
         self._unanswered.append(call)
         if route.is_pipelined:
             call.hold(prefix.size_bytes)
-        if self._arriving_bytes:  # Only after `hold`, or the budget would seem to have room for a moment.
+        if self._arriving_bytes:  # Release only after `hold`, or the memory would briefly seem free.
             self.budget.release(self._arriving_bytes)
             self._arriving_bytes = 0
         self._shared.metrics.requests[prefix.key].inc()

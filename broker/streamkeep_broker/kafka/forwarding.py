@@ -1,6 +1,7 @@
-"""Forwards a Kafka client's administrative requests to the active coordinator, as in KIP-590.
+"""Forwards a Kafka client's administrative requests to the active coordinator (Kafka's controller).
 
-The coordinator runs each call under the client's principal, so ACLs, quotas and auditing apply as usual.
+As in KIP-590, the coordinator runs each call under the client's principal, so ACLs, quotas and auditing apply
+as usual.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Failure:
 
     @classmethod
     def of(cls, error: StreamkeepError | ours.Error) -> Failure:
-        """Translate an error. An unreachable coordinator is REQUEST_TIMED_OUT, as in Kafka."""
+        """Convert a Streamkeep error. An unreachable coordinator gives REQUEST_TIMED_OUT, as in Kafka."""
         return cls(error_code(error, _CODES), error.message)
 
 
@@ -100,8 +101,8 @@ class Forwarder:
         """Forward topic changes to the active coordinator, and return one result per item, in order.
 
         Items that have already failed are not forwarded. `request` builds the request for the other items.
-        This returns only after the broker's own metadata includes the changes, so that the client's next
-        request sees them.
+        Before returning, this waits up to the timeout for the broker's own metadata to include the changes,
+        so that the client's next request sees them.
         """
         clock = self._broker.clock
         deadline_s = clock.monotonic() + timeout_ms / 1_000

@@ -43,12 +43,12 @@ Clients convert the lifetime from milliseconds to finer units, in which a larger
 """
 
 _MECHANISMS: Final = {scram.MECHANISM: "scram", scram.SHA_512: "scram", PLAIN: "scram", OAUTHBEARER: "oidc"}
-"""Each SASL mechanism with the value of the setting `authentication` that enables it."""
+"""Maps each SASL mechanism to the value of the `authentication` setting that enables it."""
 _BEARER_MESSAGE: Final = re.compile(
     r"n,(?:a=(?P<acts_as>[^,]*))?,\x01(?:[^\x01]+\x01)*?auth=(?i:bearer) +(?P<token>[!-~]+)\x01"
     r"(?:[^\x01]+\x01)*\x01"
 )
-"""OAUTHBEARER's only message (RFC 7628). Extensions are ignored."""
+"""Matches the client's message in a SASL/OAUTHBEARER exchange (RFC 7628). Extensions are ignored."""
 
 _logger = logging.getLogger(__name__)
 
@@ -121,8 +121,9 @@ class Login:
         self._stream = stream
         self._identity: Identity | None = None
         self._is_in_use = False
-        """Whether the connection's principal can no longer change, because SASL authentication has completed
-        or a request has been served under that principal.
+        """Whether the connection's principal is final.
+
+        It becomes final when SASL authentication completes, or when a request is served under it.
         """
         self._mechanism = ""
         self._is_exchanging = False
@@ -268,7 +269,7 @@ class Login:
         return "" if self._identity is None else self._identity.lapse(self._security.clock.now_ms())
 
     def _lifetime_ms(self, identity: Identity) -> int:
-        """Return how soon the client must authenticate again, or 0 for never."""
+        """Return the milliseconds until the client must authenticate again, or 0 if it never has to."""
         if identity.expires_ms == math.inf:
             return 0
         return min(max(int(identity.expires_ms) - self._security.clock.now_ms(), 1), MAX_LIFETIME_MS)

@@ -1,4 +1,4 @@
-"""The APIs that a Kafka listener serves. ApiVersions, the documentation and the tests derive from this."""
+"""Lists the APIs that a Kafka listener serves. ApiVersions, the documentation and the tests use this list."""
 
 from __future__ import annotations
 

@@ -29,9 +29,10 @@ _logger = logging.getLogger(__name__)
 
 
 class KafkaServer:
-    """Creates the handlers that a broker's Kafka listeners share.
+    """Starts a broker's Kafka listeners, and owns the request handlers that they share.
 
-    `services` are the broker's native services, already wrapped in access control.
+    `services` are the broker's own gRPC services, already wrapped in access control. Handlers use them
+    through `Call.rpc`.
     """
 
     def __init__(
@@ -160,15 +161,13 @@ class KafkaListener:
         unauthenticated = 0 if self._security is None else len(self._security.pending)
         if len(self._connections) - unauthenticated >= self._max_connections:
             return (
-                f"it has reached its limit of {self._max_connections}. Look for clients that leak "
-                "connections, or raise kafka_max_connections and the open file limit"
+                f"it has reached its limit of {self._max_connections} connections. Look for clients that "
+                "leak connections, or raise kafka_max_connections and the open file limit"
             )
         return None
 
 
 def _connection_limit(configured: int) -> int:
-    """Return the limit on Kafka connections, lowered if needed to leave most file descriptors for
-    other uses.
-    """
+    """Return the configured limit on Kafka connections, capped at a quarter of the open file limit."""
     descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return configured if descriptors == resource.RLIM_INFINITY else min(configured, descriptors // 4)

@@ -11,9 +11,9 @@ from streamkeep_common.seams import Clock
 
 MIN_INTERVAL_S = 0.5
 """The shortest time from the start of one pause of transaction commits to the start of the next."""
-# Beyond this number the oldest is forgotten, because a caller that has crashed never releases its pause.
+# Beyond this number, the oldest call is forgotten, because a caller that has crashed never calls `release`.
 MAX_UNRELEASED = 100
-"""The most requests to pause transaction commits that are remembered until their callers release them."""
+"""The most calls of `CommitHold.acquire` that are remembered while their `release` is outstanding."""
 
 T = TypeVar("T")
 
@@ -66,7 +66,7 @@ class CommitHold(Generic[T]):
         """End one caller's pause of transaction commits. Commits resume once no caller needs the pause.
 
         Returns the value that `acquire` returned along with `hold_id`. Returns None if the id is unknown, or
-        if the pause expired and a transaction committed.
+        if a transaction has committed since then because the pause timed out.
         """
         self._holders.discard(hold_id)
         if not self._holders:
@@ -74,13 +74,11 @@ class CommitHold(Generic[T]):
         return self._valid.pop(hold_id, None)
 
     async def wait(self) -> None:
-        """Wait until transaction commits may resume: everyone who paused them has finished, or the time is
-        up.
-        """
+        """Wait until all callers of `acquire` have released the current pause, or the pause times out."""
         with suppress(TimeoutError):
             async with asyncio.timeout(max(self._ends_s - self._clock.monotonic(), 0.001)):
                 await self._released.wait()
 
     def commit_decided(self) -> None:
-        """Record that a transaction has committed, which invalidates any expired pause not yet released."""
+        """Record that a transaction has committed, so that `release` returns None for all earlier pauses."""
         self._valid.clear()

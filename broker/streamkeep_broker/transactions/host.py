@@ -1,4 +1,4 @@
-"""Hosts the transactional ids of the `__transaction_state` partitions that this broker leads.
+"""The transaction coordinator: serves the `__transaction_state` partitions that this broker leads.
 
 A state transition is appended to the log and applied in the same event loop iteration. Its response and
 transaction markers are sent only after the record is replicated. If a request changes nothing, the broker
@@ -42,7 +42,7 @@ from streamkeep_proto.v1.transactions_pb2 import (
 )
 
 MARKER_WAIT_S = 2.0
-"""How long a request waits for markers. A partition without a leader can delay them indefinitely."""
+"""How long a request waits for transaction markers, which an offline partition can delay indefinitely."""
 EXPIRY_S = 60.0
 """The interval between scans for expired transactional ids."""
 RECORDS_AT_ONCE = 1_000
@@ -61,25 +61,22 @@ class TransactionEnvironment:
     next_producer_id: Callable[[str], Awaitable[int]]
     """Returns an unused producer id for a transactional id."""
     send_markers: Callable[[TransactionRecord, dict[Participant, None]], Awaitable[None]]
-    """Sends the markers of a committed or aborted transaction, and removes each partition or group from the
-    given dict once its marker is stored.
+    """Sends the markers of a committed or aborted transaction to the partitions and groups in a dict.
+
+    It removes each entry from the dict once that marker is stored.
     """
     on_failure: Callable[[Exception], None]
 
 
 class _Completion(NamedTuple):
-    """The task that sends a transaction's markers, and the partitions and groups that still lack their
-    marker.
-    """
+    """A task that is sending a transaction's markers, and the partitions and groups still without one."""
 
     task: asyncio.Task[None]
     missing: dict[Participant, None]
 
 
 class TransactionShard:
-    """Holds the transactional ids of one `__transaction_state` partition, and runs the state machine for
-    each.
-    """
+    """Manages the transactional ids that are stored in one `__transaction_state` partition."""
 
     def __init__(self, log: ShardLog, environment: TransactionEnvironment, hold: CommitHold[Any]) -> None:
         self._hold = hold
@@ -219,7 +216,7 @@ class TransactionShard:
         if self._is_overdue(transactional_id):
             request = AbortTransactionRequest(transactional_id=transactional_id, reason=ABORTED_BY_TIMEOUT)
             self._write(transactional_id, machine.abort(request, self.records[transactional_id], context))
-            _logger.warning("the transaction of '%s' timed out and is aborted", transactional_id)
+            _logger.warning("aborting the transaction of '%s' because it timed out", transactional_id)
 
     def _write(self, transactional_id: str, record: TransactionRecord) -> None:
         """Append a transactional id's new state to the log and apply it. On an error, nothing changes."""
@@ -248,7 +245,7 @@ class TransactionShard:
     async def _complete(self, transactional_id: str, decision_stored: asyncio.Event) -> None:
         """Send a transaction's markers once its outcome is replicated, and then mark it complete.
 
-        The transaction is in a PREPARE state throughout, so no request can change its record meanwhile.
+        The transaction is in a PREPARE state throughout, so no request can change its record concurrently.
         """
         record = self.records[transactional_id]
         await decision_stored.wait()
@@ -259,9 +256,7 @@ class TransactionShard:
 
 
 class TransactionHost(Host[TransactionShard]):
-    """The equivalent of Kafka's transaction coordinator: serves the `__transaction_state` partitions that
-    this broker leads.
-    """
+    """The transaction coordinator: serves the `__transaction_state` partitions that this broker leads."""
 
     topic = TRANSACTIONS_TOPIC
     loading_error = TransactionHostUnavailableError
@@ -269,7 +264,7 @@ class TransactionHost(Host[TransactionShard]):
     def __init__(self, environment: TransactionEnvironment) -> None:
         super().__init__(environment.clock, expiry_interval_s=EXPIRY_S)
         self._environment = environment
-        # Ids begin at the current time, so that a restarted broker does not accept the id of an earlier hold.
+        # Hold ids start at the current time, so that ids issued before a restart are not valid after it.
         first_id = max(0, environment.clock.now_ms()) * 1_000
         self._hold = CommitHold[dict[int, TransactionShard]](environment.clock, first_id)
 
@@ -300,7 +295,9 @@ class TransactionHost(Host[TransactionShard]):
                 "transaction commits resumed before the restore point was complete"
             )
         if not shards.items() <= self.all_shards().items():
-            raise NotLeaderError(f"a partition of {TRANSACTIONS_TOPIC} has changed its leader")
+            raise NotLeaderError(
+                f"a leader of {TRANSACTIONS_TOPIC} changed while transaction commits were paused"
+            )
         await self.confirm_all()
 
     def find(self, key: str) -> TransactionShard:

@@ -50,7 +50,7 @@ class HostCalls:
     async def register(
         self, transactional_id: str, producer_id: int, producer_epoch: int, partitions: Sequence[Participant]
     ) -> None:
-        """Add these partitions or groups to the transaction, so that they are certain to get its marker."""
+        """Add partitions or groups to a producer's transaction, which ensures that they get its marker."""
         request = AddToTransactionRequest(
             transactional_id=transactional_id,
             producer_id=producer_id,
@@ -89,8 +89,8 @@ class HostCalls:
         except StreamkeepError as error:
             if not error.retriable or isinstance(error, ConcurrentTransactionsError):
                 raise
-            # The producer would assume that NOT_LEADER and similar errors refer to the partition it is
-            # writing to.
+            # Replace errors such as NOT_LEADER, because the producer would assume that they refer to the
+            # partition that it is writing to.
             raise TransactionHostUnavailableError(
                 f"the coordinator of transactional id '{transactional_id}' is not available: {error.message}"
             ) from error
@@ -110,8 +110,9 @@ class HostCalls:
             raise_if_error(response.error)
 
     async def abort_overtaken(self, producer_id: int, producer_epoch: int, partition_name: str) -> None:
-        """Abort an open transaction that can no longer commit in full, because some of its records were
-        deleted.
+        """Abort a producer's open transaction because some of its records have been deleted from a partition.
+
+        Such a transaction can no longer commit in full. `partition_name` is used only for logging.
         """
         # The partition knows only the producer id, not the transactional id, so try each transaction
         # coordinator.

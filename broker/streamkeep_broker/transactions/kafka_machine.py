@@ -1,8 +1,10 @@
-"""The state transitions of a transactional id for the requests of Kafka's producers. Pure.
+"""The state transitions of a transactional id for the requests of Kafka's producers.
 
 Streamkeep stores every transaction under a new producer epoch, the *stored epoch*. A producer on Kafka's
 transaction protocol v1 keeps one *client epoch* for many transactions. In protocol v2 (KIP-890), the two are
 equal.
+
+This module performs no I/O.
 """
 
 # The stored epoch is in `TransactionRecord.ticket`. A request is *current* if it has the state's producer id
@@ -30,7 +32,7 @@ from streamkeep_proto.v1.transactions_pb2 import (
 
 
 class End(NamedTuple):
-    """An EndTxn request."""
+    """The fields of a Kafka producer's EndTxn request."""
 
     transactional_id: str
     sender: ProducerEpoch
@@ -89,7 +91,8 @@ def end(request: End, record: TransactionRecord | None, context: Context) -> Tra
     record = machine.existing(request.transactional_id, record)
     if request.sender != machine.client_identity(record):
         _check_previous(request.transactional_id, request.sender, record)
-    # In protocol v2, the first write opens the transaction. An abort must fence one that is still in flight.
+    # In protocol v2, the first write opens the transaction, and that write may still be in flight. An abort
+    # must therefore bump the epoch even if no transaction is open yet.
     elif record.state == TRANSACTION_ONGOING or (request.bumps_epoch and not request.commit):
         return _decide(request, record, context)
     _check_ended_as_requested(request, record)

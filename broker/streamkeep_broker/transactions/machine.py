@@ -1,11 +1,13 @@
-"""The state machine of one transactional id (KIP-98, KIP-890). Pure.
+"""The state machine of one transactional id (KIP-98, KIP-890). This module performs no I/O.
 
     EMPTY or COMPLETE_* --add--> ONGOING --end, abort--> PREPARE_* --complete--> COMPLETE_*
 
-Each function takes the transactional id's record and returns the next record. It returns the same object if
-nothing changes, and raises if the request is rejected. Leaving ONGOING fixes the outcome permanently. That
-step also issues the next *ticket* (transaction number, producer id and epoch), so that a late request can be
-recognized by its old ticket.
+Each transition takes the transactional id's record and returns the next record. It returns the same object if
+nothing changes, and raises if the request is rejected.
+
+A *ticket* identifies one transaction by its number, producer id and epoch. Leaving ONGOING fixes the outcome
+permanently, and issues the ticket of the next transaction, so that a late request can be recognized by its
+old ticket.
 """
 
 from __future__ import annotations
@@ -51,8 +53,7 @@ from streamkeep_proto.v1.transactions_pb2 import (
 )
 
 STORED_EPOCH_LIMIT = MAX_PRODUCER_EPOCH
-"""A transaction's producer epoch stays below this, because its markers are written with that epoch plus
-one.
+"""The exclusive limit on a transaction's producer epoch. It leaves room for the markers, which use epoch + 1.
 """
 KAFKA_EPOCH_LIMIT = 2**15 - 1
 """An epoch that is issued to a Kafka client stays below this, because Kafka's epochs have 16 bits."""
@@ -76,7 +77,7 @@ class Context(NamedTuple):
     now_ms: int
     # Required when `needs_producer_id` is true.
     unused_producer_id: int = 0
-    """A fresh producer id, for a state transition that has to assign one."""
+    """An unused producer id, which the transition assigns if the transactional id needs a new one."""
 
 
 class ProducerEpoch(NamedTuple):
@@ -250,7 +251,7 @@ def existing(transactional_id: str, record: TransactionRecord | None) -> Transac
 
 
 def abort_error(transactional_id: str, record: TransactionRecord) -> TransactionAbortedError | None:
-    """Return the reason why the last transaction was aborted, or None if it was not."""
+    """Return an error that says why the last transaction was aborted, or None if it was not aborted."""
     if not record.abort_reason:
         return None
     reason = _REASONS[record.abort_reason].format(timeout_ms=record.owner.timeout_ms)

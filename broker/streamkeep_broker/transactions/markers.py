@@ -1,4 +1,4 @@
-"""Sends a transaction's markers to its participants, retrying until all are stored."""
+"""Sends a transaction's markers to its partitions and consumer groups, retrying until all are stored."""
 
 from __future__ import annotations
 
@@ -25,9 +25,7 @@ _logger = logging.getLogger(__name__)
 
 
 class MarkerSender:
-    """Sends transaction markers to partition leaders, with one call per leader, and retries those that
-    fail.
-    """
+    """Sends transaction markers to partition leaders, with one call per leader, and retries failed calls."""
 
     def __init__(self, peers: Peers, *, clock: Clock, rng: Random) -> None:
         self._peers = peers
@@ -35,10 +33,9 @@ class MarkerSender:
         self._rng = rng
 
     async def send(self, record: TransactionRecord, missing: dict[Participant, None]) -> None:
-        """Write the transaction's markers, removing each partition or group from `missing` once its marker is
-        stored.
+        """Write a transaction's marker to each partition and group in `missing`, retrying until all have it.
 
-        Returns when `missing` is empty.
+        Each entry is removed from `missing` as soon as its marker is stored.
         """
         backoff = Backoff(_RETRY, self._rng)
         while True:

@@ -1,4 +1,7 @@
-"""Converts the partitions and groups that take part in a transaction to and from protobuf messages. Pure."""
+"""Converts the partitions and groups that take part in a transaction to and from protobuf messages.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from streamkeep_proto.v1.groups_pb2 import TopicPartitions
 from streamkeep_proto.v1.transactions_pb2 import Participants
 
 Participant = tuple[bytes, int] | str
-"""A topic id with a partition number, or the name of a group."""
+"""A partition (topic id and partition number) or consumer group (its name) that is part of a transaction."""
 
 
 def unpack(message: Participants) -> list[Participant]:

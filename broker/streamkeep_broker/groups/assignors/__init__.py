@@ -1,4 +1,4 @@
-"""Partition assignors, one per module, selected by name. Pure."""
+"""Partition assignors, one per module, selected by name. This module performs no I/O."""
 
 from collections.abc import Callable, Mapping
 

@@ -11,7 +11,7 @@ from streamkeep_broker.groups.assignors.work import Shares, Work
 
 
 def assign_by_range(work: Work) -> Shares:
-    """Assign consecutive ranges, ignoring the previous assignment."""
+    """Give each subscriber a consecutive range of a topic's partitions, ignoring the previous assignment."""
     shares: Shares = {member: [] for member in work.members}
     for units, readers in work.kinds:
         size, more = divmod(len(units), len(readers))

@@ -48,9 +48,7 @@ class _Counted:
         }
 
     def keep(self, number: int, kind: UnitKind, owners: Mapping[tuple[bytes, int], str]) -> list[Unit]:
-        """Give one topic's partitions back to their previous `owners`, and return those that need a new
-        owner.
-        """
+        """Give one topic's partitions back to their previous `owners`, and return the ones left over."""
         # `number` is the index of `kind` in `Work.kinds`. An owner must still subscribe to the topic.
         readers, free = frozenset(kind.readers), []
         for unit in kind.units:
@@ -85,9 +83,7 @@ class _Counted:
         return rest
 
     def place(self, number: int, kind: UnitKind, free: list[Unit]) -> None:
-        """Assign each of a topic's unowned partitions to the least loaded member that subscribes to the
-        topic.
-        """
+        """Assign each of a topic's unowned partitions to the subscriber that has the fewest partitions."""
         if not free:
             return
         queue = [(self._rank(reader, number), reader) for reader in kind.readers]
@@ -98,9 +94,7 @@ class _Counted:
             heapq.heapreplace(queue, (self._rank(reader, number), reader))
 
     def level(self) -> None:
-        """Move partitions from the most loaded to the least loaded members while that improves the
-        balance.
-        """
+        """Move partitions from the most to the least loaded members, as long as that improves the balance."""
         stuck: set[str] = set()
         while len(stuck) < len(self._loads):
             giver = max((each for each in self._loads if each not in stuck), key=self._loads.__getitem__)
@@ -141,8 +135,9 @@ class _Counted:
         self._loads[member] += 1
 
     def _take(self, member: str, number: int, taker: str) -> Unit:
-        """Take one of the topic's partitions from `member`, preferring one with a replica in the rack of
-        `taker`.
+        """Remove one of a topic's partitions from `member`, so that the member `taker` can receive it.
+
+        A partition with a replica in the rack of `taker` is preferred.
         """
         units, rack = self._units[member][number], self._work.racks.get(taker)
         racks = self._work.replica_racks

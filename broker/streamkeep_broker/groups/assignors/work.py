@@ -23,16 +23,12 @@ class UnitKind(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """An assignor's input: the members, and the partitions that must each be assigned to a
-    subscribed member.
-    """
+    """An assignor's input: a group's members, and the partitions to distribute among them."""
 
     members: tuple[str, ...]
     """Member ids, in assignment order."""
     kinds: tuple[UnitKind, ...]
-    """The partitions to assign, grouped by topic or set of co-partitioned topics, and sorted by
-    topic name.
-    """
+    """The partitions to assign, with one entry per topic or set of co-partitioned topics, sorted by name."""
     owners: Mapping[tuple[bytes, int], str] = field(default_factory=dict)
     """The member to which each partition was previously assigned. That member may have left the group."""
     racks: Mapping[str, str] = field(default_factory=dict)

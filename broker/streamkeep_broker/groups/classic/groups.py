@@ -45,8 +45,8 @@ class ClassicGroups:
     def start(self) -> None:
         """Start serving once the groups are loaded from the log.
 
-        Session timeouts start counting only after `takeover_s`. For that long, the broker that hosted the
-        groups before may not know that it was replaced, and may still answer heartbeats.
+        Session timeouts start counting only after a delay (`GroupEnvironment.takeover_s`), during which the
+        previous group coordinator may not know that it was replaced, and may still answer heartbeats.
         """
         now_s = self._clock.monotonic() + self._environment.takeover_s()
         for group in self._store.groups:
@@ -72,14 +72,14 @@ class ClassicGroups:
     # --- requests ---
 
     async def join(self, name: str, request: Join) -> Joined:
-        """Join the group, and wait until a generation with this member has begun."""
+        """Handle JoinGroup: add or update the member, and wait until a generation that includes it begins."""
         if self._environment.topics.image.feature_level < KAFKA_FEATURE_LEVEL:
             raise UnsupportedFeatureError(f"classic groups need feature level {KAFKA_FEATURE_LEVEL}")
         machine = self._machines[name] = self._machine(name)
         return await self._ask(partial(self._join, machine, request))
 
     async def sync(self, name: str, request: Sync) -> Synced:
-        """Return the member's assignment, once the leader has sent it."""
+        """Handle SyncGroup: return the member's assignment, once the group's leader has sent it."""
         return await self._ask(lambda reply: self._machine(name).sync(request, reply, self._now()))
 
     async def heartbeat(self, name: str, sender: Identity) -> None:
@@ -111,8 +111,9 @@ class ClassicGroups:
         self._advance(machine)
 
     async def _ask(self, step: Callable[[Callable[[T | StreamkeepError], None]], None]) -> T:
-        """Pass a request to a group's state machine, and return the reply once all changes so far are
-        replicated.
+        """Run `step`, which passes a request and a reply callback to a group's state machine.
+
+        Returns or raises the reply, once all changes so far are replicated.
         """
         outcome: asyncio.Future[T | StreamkeepError] = asyncio.get_running_loop().create_future()
 
@@ -161,9 +162,7 @@ class ClassicGroups:
         return Now(self._clock.monotonic(), self._environment.retention_clock.stamp_ms())
 
     def _machine(self, name: str) -> ClassicGroup:
-        """Return the group's state machine, or a temporary one if the group has no classic-protocol
-        members.
-        """
+        """Return the group's state machine, or a new, unregistered one if the group has none."""
         known = self._machines.get(name)
         return known or ClassicGroup(name, self._store, self._new_uuid, self._clock.monotonic())
 

@@ -60,8 +60,10 @@ from streamkeep_proto.v1.group_records_pb2 import (
 from streamkeep_proto.v1.groups_pb2 import CLOSED_BY_PROGRAM, MISSED_REBALANCE, SILENT, Departure, LeaveReason
 
 GATHER_S = 0.3
-"""How long an empty group waits after each arrival before its first generation, since clients tend to start
-together. Kafka's `group.initial.rebalance.delay.ms`."""
+"""How long a group that was empty waits after each new member before it starts a generation.
+
+Clients tend to start together, so this saves rebalances, like Kafka's `group.initial.rebalance.delay.ms`.
+"""
 GATHER_AT_MOST_S = 3.0
 MAX_REASON = 255
 
@@ -257,7 +259,7 @@ class ClassicGroup:
         joined = self._joined(member.member_id)
         if succeeds_leader and request.can_skip_assignment:
             joined = joined._replace(skip_assignment=True)
-        elif succeeds_leader:  # A client that knew it leads would compute an assignment that nobody gets.
+        elif succeeds_leader:  # Hide that it is the leader, or it would compute an unused assignment.
             joined = joined._replace(leader=old_leader, members=())
         reply(joined)
 
@@ -407,7 +409,7 @@ class ClassicGroup:
             raise self._rebalancing()
 
     def check_member(self, sender: Identity) -> ClassicMember:
-        """Return the sender. Raises unless it is a member and knows the current generation."""
+        """Return the member that sent a request. Raises if it is unknown, fenced or in another generation."""
         member = self._find(sender)
         if sender.generation != self.group.epoch:
             raise IllegalGenerationError(

@@ -1,4 +1,7 @@
-"""The requests, results and errors of the classic group protocol, and the limits on requests. Pure."""
+"""The requests, results and errors of the classic group protocol, and the limits on requests.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from streamkeep_common.limits import MAX_GROUP_NAME, MIB
 from streamkeep_proto.v1.group_records_pb2 import ClassicMemberRecord
 
 MAX_MEMBER_BYTES = MIB
-"""The limit on a member's metadata, and on its assignment."""
+"""The size limit for a member's JoinGroup metadata, and separately for its assignment."""
 MAX_GROUP_BYTES = 32 * MIB
 MAX_PROTOCOLS = 32
 

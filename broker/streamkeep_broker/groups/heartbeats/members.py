@@ -40,7 +40,7 @@ STATIC_LEAVE_EPOCH = -2
 """The epoch with which a static member leaves temporarily and keeps its partitions."""
 
 INTERVAL_MS = 2_000
-# librdkafka times out a heartbeat after this interval, and a response may have to wait for replication.
+# A shorter interval is risky: librdkafka uses it as the request timeout, and a response awaits replication.
 RECONCILING_INTERVAL_MS = 500
 """The heartbeat interval of a member that does not own its target assignment yet."""
 
@@ -53,7 +53,7 @@ class UnreleasedInstanceError(FencedInstanceError):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Heartbeat:
-    """A ConsumerGroupHeartbeat request. A field that is None is unchanged since the previous request."""
+    """A ConsumerGroupHeartbeat request. A field is None if it is unchanged since the previous request."""
 
     group: str
     member_id: str
@@ -109,9 +109,7 @@ class HeartbeatMembers:
         self._topics = environment.topics
 
     async def heartbeat(self, request: Heartbeat) -> HeartbeatResult:
-        """Handle a KIP-848 heartbeat. The result or error is delayed until the group's state is
-        replicated.
-        """
+        """Handle a KIP-848 heartbeat, and return or raise once the group's state is replicated."""
         try:
             return self._handle(request)
         finally:
@@ -166,9 +164,10 @@ class HeartbeatMembers:
         return session
 
     def _check_instance_is_free(self, group: Group, request: Heartbeat) -> None:
-        """Raise unless a static member may join with its instance id: no other connected member may have it.
+        """Raise if the instance id of a joining static member is in use by another connected member.
 
-        After this broker has taken over the group, a member that has not reconnected yet counts as connected.
+        Just after this broker has taken over the group, a member that has not reconnected yet counts as
+        connected.
         """
         holder = group.instances.get(request.instance_id, request.member_id)
         if holder == request.member_id or group.members[holder].about.has_left:
@@ -294,7 +293,7 @@ def check_sender(group: Group, sender: Identity) -> Member:
 
 
 def _find(group: Group, member_id: str, instance_id: str) -> Member:
-    """Return the member with this id, or raise UnknownMemberError if there is none.
+    """Return the member with this id. Raises UnknownMemberError if the group has no such member.
 
     Raises FencedInstanceError if another member has `instance_id`, which is empty for a dynamic member.
     """

@@ -1,10 +1,12 @@
-"""Decides which assignment a KIP-848 client is sent, and when its revoked partitions are free. Pure.
+"""Decides which assignment to send to a KIP-848 client, and when its revoked partitions can be reassigned.
 
-A client reports its partitions only after it has applied an assignment, or when it repeats all fields after a
-failed request. While it applies one assignment, it therefore still reports the previous one. If several were
-outstanding, a report could omit a partition that the client is just starting to read. So the client is sent
-one assignment at a time, and the next only after it has acknowledged that one by reporting the same
-partitions.
+A client lists its partitions in a heartbeat only after it has applied an assignment, or when it repeats all
+fields after a failed request. While it applies one assignment, it therefore still reports the previous one.
+If several assignments were outstanding, a report could omit a partition that the client is just starting to
+read. So the client is sent one assignment at a time, and gets the next only after it has acknowledged the
+current one by reporting the same partitions.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -110,10 +112,10 @@ class Reconciliation:
     def check_acknowledged(
         self, subscribed: Container[bytes], existing: Container[bytes], now_s: float
     ) -> None:
-        """Mark the latest assignment as acknowledged if it matches the partitions that the client says it
-        owns.
+        """Mark the latest assignment as acknowledged if the client reports owning those partitions.
 
-        `subscribed` and `existing` contain topic ids.
+        `subscribed` has the ids of the topics that the client subscribes to, and `existing` those of all
+        topics in the cluster.
         """
         # A client cannot accept a partition without looking up its topic's name. Deleted topics are therefore
         # ignored, and so are unsubscribed topics after `UNSUBSCRIBED_WAIT_S`.

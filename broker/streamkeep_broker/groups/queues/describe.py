@@ -1,4 +1,4 @@
-"""Builds the description of a queue for operators and metrics."""
+"""Builds the description of a work queue for operators and metrics."""
 
 from __future__ import annotations
 

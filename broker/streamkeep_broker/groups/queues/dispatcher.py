@@ -1,12 +1,17 @@
-"""Decides which member of a queue gets which record, and applies the outcomes. Pure.
+"""Decides which member of a work queue gets which record, and applies the outcomes that members report.
 
-In a queue ordered by key, a record is *blocked* until all earlier records with its key are finished.
+A record is *leased* to one member until that member acknowledges, retries, releases or dead-letters it, or is
+removed from the group. In a queue ordered by key, a record is *blocked* until all earlier records with its
+key are finished.
+
+This module performs no I/O.
 """
 
 # Only each key's oldest unfinished record, its *head*, is stored. The blocked records are listed in memory. A
-# broker that takes over the queue *rebuilds* the list by rereading each partition from its oldest head to the
-# read position, the *cursor*, and reads no new records meanwhile. If a head finishes before the rebuild has
-# found its successor, it is *parked*: it stays stored, so that later records cannot overtake the successor.
+# broker that takes over the queue rebuilds that list by rereading each partition from its oldest head to the
+# queue's read position, and reads no new records of the partition until it is done. If a head finishes before
+# the next record with its key has been found, it stays stored in the state PARKED, so that later records with
+# that key cannot be delivered first.
 
 from __future__ import annotations
 
@@ -35,8 +40,9 @@ from streamkeep_common.queues import DEAD_LETTERS, OffsetRange, consecutive, off
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
 
 DUE_STEP_MS = 100
-"""The due times of delayed records are rounded up to a multiple of this, so that adjacent records are stored
-together.
+"""The delivery times of delayed records are rounded up to a multiple of this.
+
+Adjacent records then tend to have the same delivery time, and can be stored as one offset range.
 """
 _END = 2**63 - 1
 
@@ -64,15 +70,11 @@ class Records(Protocol):
     """The batches that have been fetched from a queue's partitions."""
 
     def with_new_frames(self) -> Iterable[int]:
-        """Return the partitions that may have batches that the queue has not read yet, least recently served
-        first.
-        """
+        """Return the partitions that may have unread batches, in an order that rotates for fairness."""
         ...
 
     def new_frame(self, partition: int, offset: int) -> Frame | None:
-        """Return the batch at the queue's read position in the partition, or None if it has not
-        been fetched.
-        """
+        """Return the batch at `offset`, the queue's read position, or None if it has not been fetched yet."""
         ...
 
     def old_frame(self, partition: int, offset: int) -> Frame | None:
@@ -137,10 +139,11 @@ class Dispatcher:
     def __init__(self, definition: QueueDefinition, state: QueueState, limits: Limits | None = None) -> None:
         self.state = state
         self.outcomes: Counter[str] = Counter()
-        """The number of records with each outcome, since this object was created."""
+        """The number of records with each outcome, such as "acknowledged", since this object was created."""
         self.blocked: dict[tuple[int, int], array[int]] = {}
-        """The records that wait for an earlier one with the same key, by partition and key, as (offset, due
-        time) pairs in a flat array.
+        """The records that wait for an earlier record with the same key, by partition and key hash.
+
+        Each value is a flat array of (offset, delivery time) pairs.
         """
         self.blocked_count = 0
         self._orders_by_key = definition.orders_by_key
@@ -150,8 +153,7 @@ class Dispatcher:
         self._due: dict[tuple[int, bool], list[int]] = {}
         """Heaps of the start offsets of the record ranges that are ready for delivery."""
         self._rebuilding: dict[int, int] = {}
-        """The next offset to read in each partition that is being reread after this broker took over the
-        queue.
+        """The next offset to read in each partition that is being reread, for example after a failover.
 
         Rereading finds the records that must wait for an earlier record with the same key.
         """
@@ -173,7 +175,7 @@ class Dispatcher:
         return self.state.timers[0][0] if self.state.timers else None
 
     def leased_to(self, member_id: str) -> int:
-        """Return the number of records that the member holds."""
+        """Return the number of records that are leased to the member."""
         holder = self.state.holders.get(member_id)
         return 0 if holder is None else self.state.records[holder.number]
 
@@ -186,8 +188,9 @@ class Dispatcher:
     # --- outcomes ---
 
     def settle(self, member_id: str, settlement: Settlement, now_ms: int) -> None:
-        """Apply the outcomes that a member has reported for its records, unless this report was applied
-        before.
+        """Apply a member's report of the records that it acknowledged, retried, released or dead-lettered.
+
+        A report that was applied before is ignored.
         """
         holder = self._holder(member_id)
         if settlement.number <= holder.settled:
@@ -281,9 +284,9 @@ class Dispatcher:
     # --- changes to the log ---
 
     def expire(self, partition: int, log_start: int) -> int:
-        """Mark records below the log start as finished, unless they are leased to a member.
+        """Drop the unfinished records below a partition's log start offset, and return their number.
 
-        Return their number.
+        Records that are leased to a member are kept, because the member can still finish them.
         """
         cursor = self.state.cursors.get(partition)
         if cursor is None:
@@ -310,7 +313,7 @@ class Dispatcher:
         return before - self.blocked_count
 
     def holders_from(self, partition: int, offset: int) -> list[str]:
-        """Return the members that hold records of the partition at or after the offset."""
+        """Return the ids of the members that have leased records of the partition at or after `offset`."""
         numbers = {each.state for each in self.state.between(partition, offset, _END)}
         return [member_id for member_id, holder in self.state.holders.items() if holder.number in numbers]
 
@@ -341,9 +344,10 @@ class Dispatcher:
     # --- leasing ---
 
     def lease(self, capacities: Mapping[str, int], records: Records, now_ms: int) -> Turn:
-        """Lease records to the members: first those that are due for delivery, then new ones.
+        """Lease records to the members: first waiting records that are due, and then newly read ones.
 
-        Members that hold the fewest records are served first.
+        `capacities` has the most records that each member may hold. Members that hold the fewest are served
+        first. The result's `grants` lists the new leases.
         """
         by_load = sorted(() if self.state.header.is_paused else capacities, key=self.leased_to)
         rooms = {each: room for each in by_load if (room := capacities[each] - self.leased_to(each)) > 0}
@@ -391,7 +395,7 @@ class Dispatcher:
             else:
                 return
         if self._due.pop((partition, is_suspect)):
-            self._due[partition, is_suspect] = starts  # It goes last in the next turn.
+            self._due[partition, is_suspect] = starts  # Reinsert it, so that it is served last next time.
 
     def _lease_again(self, turn: Turn, frame: Frame, each: Range) -> bool:
         """Lease postponed or returned records to a member, starting at the beginning of the range `each`.
@@ -432,8 +436,7 @@ class Dispatcher:
             turn.records_left -= 1
 
     def _admit(self, turn: Turn, partition: int, frame: Frame, index: int, stop: int) -> int:
-        """Lease the batch's records from `index` up to `stop` to members, or postpone those not yet
-        deliverable.
+        """Lease the batch's records from position `index` up to `stop`, or postpone those that must wait.
 
         Returns the index of the first record that was not handled.
         """
@@ -481,10 +484,10 @@ class Dispatcher:
         return len(offsets)
 
     def _grant_heads(self, turn: Turn, partition: int, frame: Frame, index: int, count: int) -> int:
-        """Lease up to `count` new records of a queue ordered by key to one member, starting at position
-        `index` of the batch.
+        """Lease up to `count` of a batch's records, from position `index`, in a queue that is ordered by key.
 
-        Stops at the first record whose key has an earlier unfinished record. Returns how many were leased.
+        The records all go to one member. This stops at the first record whose key has an earlier unfinished
+        record, and returns how many were leased.
         """
         member_id, state = next(iter(turn.rooms)), self.state
         number, offsets, keys = self._holder(member_id).number, frame.offsets, frame.keys
@@ -529,8 +532,9 @@ class Dispatcher:
             self._rebuilding[partition] = first.end
 
     def _rebuild(self, turn: Turn, records: Records, partition: int) -> None:
-        """Reread a partition after a failover, to find the records that are blocked by an earlier one with
-        the same key.
+        """Reread a partition to find the records that must wait for an earlier record with the same key.
+
+        This is needed after a failover, because those records are tracked only in memory.
         """
         cursor, heads = self.state.cursors[partition].offset, self.state.heads
         while (start := max(self._rebuilding[partition], self._log_starts.get(partition, 0))) < cursor:
@@ -541,7 +545,7 @@ class Dispatcher:
                 if offset > heads.get((partition, key), _END):
                     self._block(partition, key, offset, self._due_ms(frame.timestamps_ms[index]))
             self._rebuilding[partition] = frame.next_offset
-            turn.records_left -= 1 + len(frame.offsets) // 4  # This is less work than leasing.
+            turn.records_left -= 1 + len(frame.offsets) // 4  # Rereading costs less than leasing.
         del self._rebuilding[partition]
         for run in self._runs_in_state(PARKED, partition, 0, cursor):
             self._pass_keys_on(run)

@@ -1,4 +1,7 @@
-"""The fetched batches from which queues lease records, and the broker's cache of them. Pure."""
+"""Holds and caches the record batches (frames) that work queues have fetched for delivery to their members.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,9 @@ CACHE_BYTES = 64 * MIB
 SMALL_FRAME_BYTES = 2 * KIB
 """A batch up to this size is cheaper to send whole than to reduce to the leased records."""
 _FRAME_OVERHEAD_BYTES = 700
+"""An estimate of the memory that Python's objects take for each batch."""
 _RECORD_OVERHEAD_BYTES = 150
-"""Estimates of the memory that Python's objects take for a frame, and for each of its decoded records."""
+"""An estimate of the memory that Python's objects take for each decoded record."""
 
 
 class Frame:
@@ -49,7 +53,7 @@ class Frame:
         self.memory_bytes = _FRAME_OVERHEAD_BYTES + self.size_bytes
         self._count = 0 if is_hidden else batch.record_count
         self._codec = codec_of(batch.attributes)
-        self._data = batch_to_frame(batch) if self._count else b""  # `batch` pins its whole response
+        self._data = batch_to_frame(batch) if self._count else b""  # Keeping `batch` would pin its response.
 
     @cached_property
     def offsets(self) -> Sequence[int]:
@@ -108,9 +112,7 @@ class Frame:
 
 
 class FrameCache:
-    """Limits the memory of the batches that all of a broker's queues cache, by evicting the least recently
-    used.
-    """
+    """Limits the memory of all batches that a broker's queues cache, evicting the least recently used."""
 
     def __init__(self, limit_bytes: int = CACHE_BYTES) -> None:
         self._limit_bytes = limit_bytes
@@ -135,7 +137,7 @@ class FrameCache:
 
 
 class CachedFrames:
-    """The cached frames of one partition of one queue."""
+    """The cached batches of one partition of one work queue, which can be looked up by offset."""
 
     def __init__(self, cache: FrameCache) -> None:
         self._cache = cache
@@ -143,7 +145,7 @@ class CachedFrames:
         self._frames: dict[int, Frame] = {}
 
     def find(self, offset: int) -> Frame | None:
-        """Return the frame that covers the offset."""
+        """Return the cached batch that contains `offset`, or None."""
         index = bisect_right(self._bases, offset) - 1
         if index < 0 or offset >= (frame := self._frames[self._bases[index]]).next_offset:
             return None
@@ -168,7 +170,7 @@ class CachedFrames:
         del self._bases[bisect_left(self._bases, frame.base_offset)]
 
     def drop_before(self, offset: int) -> None:
-        """Drop the frames that end at or before the offset."""
+        """Evict the batches whose records are all below `offset`."""
         count = bisect_left(self._bases, offset)
         if count and self._frames[self._bases[count - 1]].next_offset > offset:
             count -= 1

@@ -1,8 +1,9 @@
-"""Runs one work queue on the broker that hosts it, in rounds called *turns*.
+"""Runs one work queue on the broker that is its group coordinator.
 
-A turn applies the outcomes that members have reported (*settlements*), leases records, and appends one state
-change to the log. The responses are sent once that change is replicated, and only then does the next turn
-begin. Under load, each turn therefore handles more records, while the rate of writes stays the same.
+The queue works in a loop. Each iteration (a *turn*) applies the outcomes that members have reported
+(*settlements*), leases records to members, and appends one state change to the log. The responses are sent
+once that change is replicated, and only then does the next turn begin. Under load, each turn therefore
+handles more records, while the rate of writes stays the same.
 """
 
 from __future__ import annotations
@@ -108,7 +109,10 @@ class Link:
 
 
 class HostedQueue:
-    """A work queue that this broker hosts. `journal` must already have replayed the queue's stored state."""
+    """A running work queue: its state, its members' connections, and the task that delivers its records.
+
+    `journal` must already have replayed the queue's stored state.
+    """
 
     def __init__(
         self,
@@ -218,9 +222,9 @@ class HostedQueue:
         await stored.wait()
 
     def _turn(self) -> tuple[list[tuple[MemberStream, MemberResponse]], float | None]:
-        """Process the members' acknowledgements, and then hand out more records.
+        """Apply the outcomes that members have reported, and then lease more records to them.
 
-        Returns the responses to send, and the seconds until the next call is due, if any.
+        Returns the responses to send, and the seconds until the next call is due, or None if none is due.
         """
         now_ms = self._environment.clock.now_ms()
         answers = {
@@ -331,8 +335,9 @@ class HostedQueue:
         self._store.write(changes)
 
     def follow_topics(self) -> None:
-        """Adapt to the creation, growth, deletion and leader changes of the queue's topic and its dead-letter
-        topic.
+        """Update which partitions the queue fetches, and from which leaders, to match the cluster metadata.
+
+        This handles the creation, growth and deletion of the queue's topic and of its dead-letter topic.
         """
         image, header = self._environment.topics.image, self.state.header
         if is_deleted(image, header.topic_id):

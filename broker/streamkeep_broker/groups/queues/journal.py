@@ -1,6 +1,7 @@
-"""Stores a work queue's state in `__consumer_offsets`, under a fixed set of numbered keys called slots. Pure.
+"""Stores a work queue's state in `__consumer_offsets`, under a fixed set of numbered keys called slots.
 
 Slot 0 holds a snapshot, and the following slots hold the later changes, in order.
+This module performs no I/O.
 """
 
 # Each snapshot has a new generation number, and slots with an older number are ignored. Reusing a few keys
@@ -18,26 +19,26 @@ from streamkeep_proto.v1.group_records_pb2 import QueueSlot
 from streamkeep_proto.v1.queues_pb2 import QueueChange
 
 SLOTS = 1_024
-# The changes must also be larger than the snapshot would be. This bounds the replay after a failover.
+# Snapshots bound the replay after a failover. A queue with more ranges than this may log that many instead.
 MIN_ROWS_PER_GENERATION = 10_000
-"""A queue writes a new snapshot only after logging changes to at least this many offset ranges."""
+"""The number of changed offset ranges that a queue may log before it has to write a new snapshot.
+
+A snapshot is written sooner if all slots are in use.
+"""
 
 
 class Journal:
-    """Stores one queue's state as a snapshot and later changes, under numbered keys (slots) of
-    `__consumer_offsets`.
-    """
+    """Saves and restores one work queue's state, as a snapshot followed by incremental changes."""
 
     def __init__(self) -> None:
         self.state = QueueState()
         self._generation = self._next_slot = self._rows = 0
 
     def replay(self, slots: Mapping[int, QueueSlot]) -> Iterator[None]:
-        """Rebuild the queue's state from its stored snapshot and changes, which `slots` holds in numbered
-        order.
+        """Rebuild the queue's state from its stored snapshot and changes, which `slots` holds by slot number.
 
-        This generator yields after each bounded step. It raises UnsupportedFeatureError if a newer broker
-        version stored the state.
+        This generator yields regularly, so that the caller can let other tasks run. It raises
+        UnsupportedFeatureError if a newer broker version stored the state.
         """
         self._generation = slots[0].generation if 0 in slots else 0
         while (slot := slots.get(self._next_slot)) is not None and slot.generation == self._generation:

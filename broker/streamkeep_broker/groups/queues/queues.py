@@ -73,7 +73,7 @@ class Queues:
     # --- lifecycle ---
 
     def restore(self) -> Iterator[None]:
-        """Rebuild the state of every stored queue. This generator yields after each bounded step."""
+        """Rebuild the state of every stored queue, yielding regularly so that other tasks can run."""
         for group in self._store.groups:
             if group.queue is not None:
                 yield from self._restore(group)
@@ -104,7 +104,11 @@ class Queues:
             queue.follow_topics()
 
     def changed(self, change: Change) -> None:
-        """Start or stop a queue, or wake one whose members or transactions have changed."""
+        """React to a `__consumer_offsets` record that was just written.
+
+        A queue starts when it is created, stops when it is deleted, and wakes up when its members or their
+        transactions change.
+        """
         key, value = change
         kind = key.WhichOneof("key")
         if kind == "queue" and value is None:
@@ -157,7 +161,10 @@ class Queues:
                     "another name or delete the group"
                 )
             if len(start_offsets) > len(topic.partitions) or min(start_offsets, default=0) < 0:
-                raise InvalidGroupRequestError(f"the start offsets are not valid for topic {topic.name}")
+                raise InvalidGroupRequestError(
+                    f"the start offsets are not valid for topic {topic.name}: give at most one for each "
+                    f"of its {len(topic.partitions)} partitions, and none that is negative"
+                )
             self._store.write(_creation(name, expected, start_offsets))
 
     def _topic(self, topic_id: bytes, name: str) -> TopicImage:
@@ -179,9 +186,9 @@ class Queues:
         queue.flush()
 
     def redrive(self, name: str, end: DeadLetterEnd, *, discards: bool = False) -> int:
-        """Redeliver the queue's dead letters below offset `end`, or skip them if `discards`.
+        """Redeliver the records below `end` in the queue's dead-letter topic, or skip them if `discards`.
 
-        Return their number.
+        Returns the number of dead letters affected.
         """
         queue = self.find(name)
         self._topic(end.topic_id, queue.definition.dead_letters)

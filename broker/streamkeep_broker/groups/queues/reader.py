@@ -1,7 +1,7 @@
-"""Fetches the committed records of a queue's partitions from their leaders, over ordinary Fetch streams.
+"""Fetches the committed records of a work queue's partitions from their leaders, over ordinary Fetch streams.
 
-Each partition has a subscription that reads ahead of its cursor. A second, short-lived subscription fetches
-older records that are needed again and are no longer cached.
+Each partition has a fetch subscription that prefetches from the queue's read position. A second, short-lived
+subscription fetches older records that must be delivered again and are no longer cached.
 """
 
 from __future__ import annotations
@@ -45,9 +45,7 @@ from streamkeep_proto.v1.broker_pb2 import (
 )
 
 READ_AHEAD_BYTES = 2 * MIB
-"""How many bytes a queue prefetches. Its partitions share this, but each gets at least
-MIN_READ_AHEAD_BYTES.
-"""
+"""How many bytes a queue prefetches in total. Each partition gets at least MIN_READ_AHEAD_BYTES."""
 MIN_READ_AHEAD_BYTES = 32 * KIB
 REFETCH_BYTES = 512 * KIB
 RETRY_S = 0.05
@@ -94,8 +92,9 @@ class Source:
         self.subscription: _Subscription | None = None
         self.refetch: _Subscription | None = None
         self.is_verified = False
-        """Whether the current leader has accepted the queue's fetch offset, which shows that the log was not
-        truncated below it.
+        """Whether the current leader has accepted the queue's fetch offset.
+
+        If it has, the log was not truncated below that offset.
         """
         self.is_locating = False
 
@@ -157,7 +156,7 @@ class TopicReader:
     ) -> None:
         self.sources: dict[int, Source] = {}
         self.reads_ahead = False
-        """Whether to prefetch.
+        """Whether to prefetch up to READ_AHEAD_BYTES of records.
 
         If false, as for a queue without members, only each partition's next batch is fetched.
         """
@@ -203,8 +202,9 @@ class TopicReader:
     # --- subscriptions ---
 
     def follow(self, topic_ids: Mapping[int, bytes]) -> None:
-        """Set the partitions to fetch from their leaders. `topic_ids` maps each partition number to its topic
-        id.
+        """Set the partitions to fetch from their leaders.
+
+        `topic_ids` maps each partition number, or DEAD_LETTERS for the dead-letter topic, to its topic id.
         """
         for partition, source in list(self.sources.items()):
             if topic_ids.get(partition) != source.topic_id:

@@ -1,7 +1,7 @@
-"""The stored state of a work queue: how far it has read, and which records are unfinished. Pure.
+"""The stored state of a work queue: how far it has read, and which records are unfinished.
 
 Each partition has a *cursor*, the next offset to read. Unfinished records below the cursor are stored as
-ranges of consecutive offsets.
+ranges of consecutive offsets. This module performs no I/O.
 """
 
 # A queue ordered by key stores only the oldest unfinished record of each key, its *head*. The later records
@@ -23,22 +23,24 @@ from streamkeep_proto.v1.queues_pb2 import QueueChange
 
 WAITING = 0
 FINISHED = -1
-# After a failover, the broker rereads the partition to find the successor. Keeping the finished record until
-# then prevents newer records with its key from being delivered out of order.
+# After a failover, a queue ordered by key rereads the partition to find each key's next record. Keeping a
+# finished record until then prevents newer records with its key from being delivered out of order.
 PARKED = -2
-"""The state of a finished record whose successor with the same key has not been found yet."""
+"""The state of a finished record that is kept until the next record with the same key has been looked up."""
 
 NO_KEY = 0
 SUSPECT_LOSSES = 2
-"""The number of worker deaths during a record's processing after which the record is the suspected cause."""
+"""A record is suspected of crashing workers once this many members were removed while they held its lease."""
 ROWS_PER_STEP = 1_000
-"""How many rows of a queue's stored state are loaded before other tasks get to run."""
+"""How many offset ranges of a queue's stored state are loaded before other tasks get to run."""
 
 
 class Range(NamedTuple):
     """Consecutive unfinished records of one partition that have the same delivery state."""
 
     # `state` is the number of the member that has leased the records, or a constant such as WAITING.
+    # `failures` counts the retries that members asked for, and `losses` the members that were removed while
+    # they held the records. `key` is the hash of the record's key, in a queue ordered by key.
 
     partition: int
     start: int
@@ -52,9 +54,7 @@ class Range(NamedTuple):
 
 
 class Cursor(NamedTuple):
-    """A queue's read position: the first offset that it has not read, and the leader epoch of the record
-    before it.
-    """
+    """A queue's read position in one partition: the next offset to read, and the last leader epoch read."""
 
     offset: int
     leader_epoch: int = 0
@@ -105,16 +105,16 @@ class QueueState:
         self.holders: dict[str, Holder] = {}
         self.range_count = 0
         self.records: Counter[int] = Counter()
-        """The number of records in each state."""
+        """The number of unfinished records for each value of `Range.state`."""
         # The key is a `Range.state`, so records that are not leased count under a constant such as WAITING.
         self.suspects: Counter[int] = Counter()
         """Counts the records that are suspected of crashing workers, by the member that has leased them."""
         self.heads: dict[tuple[int, int], int] = {}
-        """The offset of the oldest unfinished record, by partition and key."""
+        """The offset of each key's oldest unfinished record, by partition and key hash, if ordered by key."""
         self.timers: list[tuple[int, int, int]] = []
-        """A heap of (delivery time, partition, start offset) for the ranges of records that wait for
-        delivery. The dispatcher pops the entries that are due. An entry is outdated if its range has since
-        changed.
+        """A heap of (delivery time, partition, start offset) for the ranges that are waiting for delivery.
+
+        The dispatcher pops the entries that are due. An entry is outdated if its range has since changed.
         """
         self._ranges: dict[int, tuple[list[int], list[Range]]] = {}
         """Each partition's ranges in offset order, with their starts as a separate list for bisection."""
@@ -138,15 +138,13 @@ class QueueState:
         return self.cursors[partition].offset if first is None else first.start
 
     def at(self, partition: int, offset: int) -> Range | None:
-        """Return the whole range that contains the offset."""
+        """Return the range of unfinished records that contains `offset`, or None."""
         starts, ranges = self._ranges.get(partition, ((), ()))
         index = bisect_right(starts, offset) - 1
         return ranges[index] if index >= 0 and offset < ranges[index].end else None
 
     def between(self, partition: int, start: int, end: int) -> list[Range]:
-        """Return the offset ranges of unfinished records between `start` and `end`, clipped to those
-        bounds.
-        """
+        """Return the ranges of unfinished records between `start` and `end`, clipped to those offsets."""
         starts, ranges = self._ranges.get(partition, ([], []))
         low, high = _overlap(starts, ranges, start, end)
         found = ranges[low:high]
@@ -157,9 +155,7 @@ class QueueState:
         return found
 
     def runs(self, partition: int, start: int, end: int) -> list[list[Range]]:
-        """Return the unfinished offset ranges between `start` and `end`, grouping neighbors in the same
-        state.
-        """
+        """Return the unfinished ranges between `start` and `end`, as lists of neighbors in the same state."""
         # A group also ends at each multiple of 2**31 offsets, so that its length fits the storage format.
         found = self.between(partition, start, end)
         return [list(run) for _, run in groupby(found, key=lambda each: (each.state, each.start >> 31))]
@@ -172,9 +168,7 @@ class QueueState:
         self._overwrite(row)
 
     def remove(self, run: Sequence[Range]) -> None:
-        """Remove finished records from the queue. `run` lists their successive offset ranges in one
-        partition.
-        """
+        """Remove finished records from the queue. `run` lists their successive ranges in one partition."""
         self.put(Range(run[0].partition, run[0].start, run[-1].end, FINISHED))
 
     def set_cursor(self, partition: int, cursor: Cursor) -> None:
@@ -250,7 +244,7 @@ class QueueState:
         self._new_rows, self._new_cursors, self._new_holders = [], {}, {}
 
     def replay(self, change: QueueChange) -> Iterator[None]:
-        """Apply a stored change. This generator yields after each bounded step."""
+        """Apply a stored change or snapshot, yielding regularly so that other tasks can run."""
         self.header = Header(**{each.name: getattr(change, each.name) for each in fields(Header)})
         for cursor in change.cursors:
             self.set_cursor(cursor.partition, Cursor(cursor.offset, cursor.leader_epoch))

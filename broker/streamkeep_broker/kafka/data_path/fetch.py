@@ -39,9 +39,7 @@ from streamkeep_proto.v1 import errors_pb2
 
 MAX_RESPONSE_BYTES: Final = 4 * MIB
 FRAMES_AT_ONCE: Final = 200
-"""A Fetch request lets other tasks run after this many batches, because cached reads never yield on their
-own.
-"""
+"""A Fetch request lets other tasks run after this many batches. Cached reads would otherwise never yield."""
 READER_LIFETIME_REQUESTS: Final = 128
 """A connection drops its read position in a partition after this many consecutive Fetch requests omit it."""
 
@@ -70,9 +68,7 @@ class _Reader:
         self.request_number = 0
         """The number of the connection's last Fetch request that included the partition."""
         self.last_served = (0, 0)
-        """The number of the last request that returned records of the partition, and how many bytes it
-        returned.
-        """
+        """The number of the last Fetch request that returned records of the partition, and their size."""
 
     def moved(self) -> None:
         if self.request_number == self._readers.request_number:
@@ -141,7 +137,7 @@ class _Item:
 
 
 class Fetch:
-    """One Fetch request. There are no fetch sessions, so every request names all its partitions."""
+    """Serves one Fetch request. There are no fetch sessions, so every request lists all its partitions."""
 
     def __init__(
         self,
@@ -176,7 +172,7 @@ class Fetch:
         responses = [self._open_topic(each.topic, each.partitions) for each in self._request.topics]
         if self._past_the_end:
             await self._confirm_out_of_range()
-        # The partition that has waited longest comes first, where even an oversized batch fits.
+        # Read the least recently served partition first, because only the first batch may be oversized.
         self._items.sort(key=lambda item: item.reader.last_served)
         while True:
             for item in self._items:
@@ -253,7 +249,7 @@ class Fetch:
         return log.last_stable_offset if self._is_committed else log.high_watermark
 
     def _room_for(self, item: _Item) -> int:
-        """Return how many bytes the partition may add to the response, or 0 if fetch memory is used up."""
+        """Return how many bytes the partition may add to the response, or 0 at the broker's memory limit."""
         return min(item.room_bytes, self._room_bytes) if self._budget.has_room() else 0
 
     def _has_news(self, item: _Item) -> bool:

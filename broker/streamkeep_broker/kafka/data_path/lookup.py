@@ -9,7 +9,10 @@ from streamkeep_common.limits import MAX_TOPIC_NAME
 
 
 def find_topic_id(broker: BrokerServices, name: str, index: int) -> bytes:
-    """Return the id of a partition's topic. Raises UnknownTopicError or UnknownPartitionError."""
+    """Return the id of the topic `name`, after checking that it has the partition `index`.
+
+    Raises UnknownTopicError or UnknownPartitionError.
+    """
     topic = broker.image().topic(name)
     if topic is None:
         raise UnknownTopicError(f"there is no topic {name[:MAX_TOPIC_NAME]}")
@@ -19,7 +22,7 @@ def find_topic_id(broker: BrokerServices, name: str, index: int) -> bytes:
 
 
 def find_partition(broker: BrokerServices, name: str, index: int) -> Partition:
-    """Return this broker's replica of a partition, or raise the reason why there is none."""
+    """Return this broker's replica of a partition. Raises StreamkeepError if the broker has no replica."""
     return broker.partitions.find(find_topic_id(broker, name, index), index)
 
 

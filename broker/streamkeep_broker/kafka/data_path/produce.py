@@ -50,14 +50,15 @@ _STORAGE_ERROR_SINCE: Final = 4
 _ABORTABLE_SINCE: Final = 11
 _TRANSACTIONS_V2_SINCE: Final = 12
 _OVERRIDES: Final[Overrides] = {
-    errors_pb2.AUTHORIZATION_FAILED: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,  # somebody else's producer id
+    errors_pb2.AUTHORIZATION_FAILED: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,  # another user's producer id
     errors_pb2.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR,
-    # Clients retry this code, but not the ones that a transaction coordinator would answer.
+    # In a Produce response, clients retry NOT_ENOUGH_REPLICAS, but not a transaction coordinator's errors.
     errors_pb2.CONCURRENT_TRANSACTIONS: ErrorCode.NOT_ENOUGH_REPLICAS,
     errors_pb2.TRANSACTION_HOST_UNAVAILABLE: ErrorCode.NOT_ENOUGH_REPLICAS,
-    # Clients take a duplicate for a success. But a producer may have resumed after this sequence without ever
-    # storing it, and a real retry is always among the five batches that the log remembers. A producer
-    # never retries a batch after its transaction has ended, so markers do not change that.
+    # Clients treat DUPLICATE_SEQUENCE_NUMBER as success, but the batch may never have been stored: the
+    # producer may have resumed at a later sequence number. A real retry does not get this error, because it
+    # is among the last five batches, which the log remembers. Transaction markers do not change that, because
+    # a producer never retries a batch after its transaction has ended.
     errors_pb2.DUPLICATE_SEQUENCE: ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
 }
 
@@ -97,7 +98,7 @@ class AwaitedRetries:
 
 
 class _PendingBatch(PendingAppend):
-    """One partition's batch, whose outcome is written to `response`."""
+    """A produced batch that is waiting to be appended and replicated. Its outcome goes into `response`."""
 
     __slots__ = ("_owner", "has_append_time", "response")
 
@@ -120,7 +121,7 @@ class _PendingBatch(PendingAppend):
 
 
 class Produce:
-    """One Produce request.
+    """Serves one Produce request.
 
     Every `acks` value is treated as `acks=all`, except that a request with `acks=0` gets no response.
     """
@@ -143,10 +144,9 @@ class Produce:
         self._received_at_s = 0.0
         self._responses: list[TopicProduceResponse] = []
         self._writer: KafkaWriter | None = None
-        """The transactional id, producer id and epoch of the request's first transactional batch, or None so
-        far.
+        """The producer that sent the request's first transactional batch, or None until there is one.
 
-        The request's other transactional batches must have the same values.
+        The request's other transactional batches must have the same producer id and epoch.
         """
         self._verification_error: StreamkeepError | None = None
         self._batch_count = 0
@@ -206,7 +206,7 @@ class Produce:
     async def _append(self, topic: str, index: int, records: bytes, pending: _PendingBatch) -> None:
         header = None
         try:
-            if len(records) > MAX_BATCH_BYTES:  # No topic accepts it, so spare the memory for converting it.
+            if len(records) > MAX_BATCH_BYTES:  # No topic accepts it, so reject it before converting it.
                 raise BatchTooLargeError(
                     f"the batch has {len(records)} bytes; the limit is {MAX_BATCH_BYTES}"
                 )
@@ -242,9 +242,7 @@ class Produce:
         self._store(partition, produced, records, pending)
 
     def _admit(self, topic: str, index: int, header: BatchHeader) -> Partition:
-        """Return the batch's partition, after the cheap checks that can reject the batch before it is
-        converted.
-        """
+        """Run the cheap checks that can reject a batch before it is converted, and return its partition."""
         caller, producer_id = self._call.caller, header.producer_id
         if caller and producer_id > 0:
             transactional_id = self._request.transactional_id if header.attributes & TRANSACTIONAL else None
@@ -285,7 +283,7 @@ class Produce:
         partitions = []
         for topic in self._request.topic_data:
             for item in topic.partition_data if self._call.may(WRITE, TOPIC, topic.name) else ():
-                with suppress(StreamkeepError):  # The error is reported when the batch has its turn.
+                with suppress(StreamkeepError):  # `_append` reports the error for that partition's batch.
                     partitions.append(self._find_writable(topic.name, item.index))
         return partitions
 

@@ -3,9 +3,10 @@
 The coordinator fences outdated producers, and returns the producer epoch to store the batches under.
 """
 
-# The leader asks before it appends a transaction's first batch, which ensures that the partition will get a
-# marker. The returned *stored epoch* is new for every transaction, even if the client keeps its own epoch.
-# The connection's later requests wait meanwhile, so batches stay in order.
+# A partition's leader asks the coordinator before it appends a transaction's first batch, which ensures that
+# the partition will get a marker. The returned *stored epoch* is new for every transaction, even if the
+# client keeps its own epoch.
+# The connection's later requests wait for the coordinator's response, so batches stay in order.
 
 from __future__ import annotations
 
@@ -17,17 +18,16 @@ from streamkeep_common.errors import NotLeaderError
 
 
 class VerifiedPartitions:
-    """Remembers the partitions that the transaction coordinator verified for a connection's latest
-    transaction.
+    """Remembers which partitions are known to be in a connection's latest transaction.
+
+    This saves a call to the transaction coordinator for each later batch of that transaction.
     """
 
     def __init__(self) -> None:
         self._writer: KafkaWriter | None = None
         self._stored_epoch = -1
         self._leader_epochs: dict[tuple[bytes, int], int] = {}
-        """Each partition's leader epoch at the time when the transaction coordinator was asked whether the
-        partition is in the transaction.
-        """
+        """The verified partitions, each with its leader epoch at the time of the verification."""
 
     async def verify(self, hosts: HostCalls, writer: KafkaWriter, partitions: Sequence[Partition]) -> None:
         """Have the transaction coordinator verify that the producer may write to these partitions.

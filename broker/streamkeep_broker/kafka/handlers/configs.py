@@ -51,10 +51,13 @@ from streamkeep_proto.v1.settings_pb2 import DescribeProcessSettingsRequest
 Configs = list[DescribeConfigsResourceResult]
 
 PROTOCOL_VERSION: Final = "3.9"
-"""The release of Kafka whose APIs are closest to those served. UIs choose their features by it."""
+"""The value reported as `inter.broker.protocol.version`, from which admin UIs decide what features to offer.
+
+It is the Kafka release whose APIs are closest to those that this broker serves.
+"""
 
 _RESOURCES_PER_TURN: Final = 50
-"""The number of topics to describe before yielding to other connections."""
+"""The number of resources that DescribeConfigs describes before it lets other tasks run."""
 
 _COORDINATOR_CONFIGS: Final = {
     "num.partitions": "default_partitions",
@@ -110,7 +113,7 @@ class ConfigHandlers(Handlers):
         settings, keys = self.broker.settings, resource.configuration_keys
         if error := call.check(DESCRIBE, CLUSTER):
             return Failure(error, "Authorization failed.")
-        if not resource.resource_name:  # The dynamic defaults of all brokers, of which there are none.
+        if not resource.resource_name:  # This asks for cluster-wide dynamic defaults, which do not exist.
             return []
         if resource.resource_name != str(settings.id):
             return Failure(ErrorCode.INVALID_REQUEST, f"Broker {settings.id} describes only its own configs.")
@@ -237,7 +240,7 @@ def _broker_values(settings: BrokerSettings) -> list[tuple[str, str | None, Conf
 def _described(
     resource: DescribeConfigsResource, found: Configs | Failure, request: DescribeConfigsRequest
 ) -> DescribeConfigsResult:
-    """Return the result for one resource, with only the configs and details that were requested."""
+    """Build the DescribeConfigs result for one resource, with only the requested configs and details."""
     result = DescribeConfigsResult(resource_type=resource.resource_type, resource_name=resource.resource_name)
     if isinstance(found, Failure):
         return replace(result, error_code=found.code, error_message=found.message)

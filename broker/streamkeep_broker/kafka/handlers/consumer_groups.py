@@ -39,7 +39,7 @@ from streamkeep_common.limits import MAX_GROUP_NAME, MAX_TOPIC_NAME
 from streamkeep_proto.v1.groups_pb2 import MemberInfo, TopicPartitions
 
 _ASSIGNORS: Final = {"uniform": STICKY, "range": "range"}
-"""Streamkeep's assignors by Kafka's names."""
+"""Maps the names of Kafka's server-side assignors to the names of the equivalent Streamkeep assignors."""
 _ASSIGNOR_NAMES: Final = {ours: theirs for theirs, ours in _ASSIGNORS.items()}
 _HEARTBEAT_CODES: Final[dict[type[StreamkeepError], ErrorCode]] = {
     FencedMemberEpochError: ErrorCode.FENCED_MEMBER_EPOCH,
@@ -49,7 +49,7 @@ _HEARTBEAT_CODES: Final[dict[type[StreamkeepError], ErrorCode]] = {
 
 
 class ConsumerGroupHandlers(Handlers):
-    """Handles ConsumerGroupHeartbeat and ConsumerGroupDescribe for the groups that this broker hosts."""
+    """Handles ConsumerGroupHeartbeat and ConsumerGroupDescribe for the groups coordinated here."""
 
     @handles(
         wire.CONSUMER_GROUP_HEARTBEAT,

@@ -89,8 +89,7 @@ class GroupOffsetHandlers(Handlers):
         store: _Store,
         refusal: ErrorCode = ErrorCode.NONE,
     ) -> list[wire.TopicResult]:
-        """Pass the offsets that the client is authorized to commit to `store`, and return each partition's
-        result.
+        """Pass the offsets that the client may commit to `store`, and return the result for each partition.
 
         If `refusal` is an error code, nothing is stored and every partition fails with that code.
         """

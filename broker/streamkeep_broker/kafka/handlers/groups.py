@@ -139,9 +139,7 @@ def is_consumer_group(group: Group) -> bool:
 
 
 class CoordinatorHandlers(Handlers):
-    """Handles FindCoordinator: names the broker that hosts a group or transactional id, from this broker's
-    metadata.
-    """
+    """Handles FindCoordinator for groups and transactional ids, using this broker's metadata."""
 
     @handles(wire.FIND_COORDINATOR, access=Access([(DESCRIBE, GROUP)], "Or on the transactional id."))
     async def find_coordinator(
@@ -214,7 +212,7 @@ class CoordinatorHandlers(Handlers):
 
 
 class MembershipHandlers(Handlers):
-    """Handles JoinGroup, SyncGroup, Heartbeat and LeaveGroup for the groups that this broker hosts."""
+    """Handles JoinGroup, SyncGroup, Heartbeat and LeaveGroup for the groups that this broker coordinates."""
 
     def __init__(self, broker: BrokerServices) -> None:
         super().__init__(broker)
@@ -275,7 +273,7 @@ class MembershipHandlers(Handlers):
             return wire.HeartbeatResponse(error_code=refusal)
         try:
             await self._shard(call, name, sender).classic.heartbeat(name, sender)
-        except GroupLoadingError:  # As in Kafka: clients would fail, and sessions start only after the load.
+        except GroupLoadingError:  # Succeed, as Kafka does: sessions start only after the groups load.
             return wire.HeartbeatResponse()
         except StreamkeepError as error:
             return wire.HeartbeatResponse(error_code=group_error(error))

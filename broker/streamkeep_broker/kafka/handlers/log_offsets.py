@@ -1,4 +1,4 @@
-"""ListOffsets, OffsetForLeaderEpoch and DeleteRecords, which only a partition's leader answers."""
+"""Handles ListOffsets, OffsetForLeaderEpoch and DeleteRecords for the partitions that this broker leads."""
 
 from __future__ import annotations
 

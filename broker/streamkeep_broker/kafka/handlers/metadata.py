@@ -1,4 +1,4 @@
-"""Answers Metadata and DescribeCluster from the broker's own metadata image."""
+"""Answers Metadata and DescribeCluster requests from the broker's own copy of the cluster metadata."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, TOPIC
 from streamkeep_common.image import ClusterImage, PartitionImage, TopicImage
 
 PARTITIONS_PER_TURN: Final = 1_000
-"""After describing this many partitions, which takes a few milliseconds, a response yields to other tasks."""
+"""How many partitions a Metadata request describes, in a few milliseconds, before other tasks get to run."""
 
 
 class MetadataHandlers(Handlers):

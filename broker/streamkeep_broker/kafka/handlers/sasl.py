@@ -1,4 +1,4 @@
-"""Passes SASL requests to the connection's login, and closes the connection if one fails."""
+"""Passes SASL requests to the connection's `Login`, and closes the connection if authentication fails."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class SaslHandlers(Handlers):
             response = call.connection.login.handshake(request.mechanism)
         if response.error_code:
             call.connection.close(
-                f"it asked for the SASL mechanism {request.mechanism[:40]!r}, and this listener offers "
+                f"the client asked for SASL mechanism {request.mechanism[:40]!r}, and this listener offers "
                 f"{', '.join(response.mechanisms) or 'none'} ({ErrorCode(response.error_code).name})"
             )
         return response

@@ -48,7 +48,7 @@ T = TypeVar("T")
 AUTO_CREATE_TIMEOUT_MS: Final = 1_000
 """How long to wait for a topic to be created automatically.
 
-It is short because the connection's other requests wait meanwhile. After a timeout, the client asks again.
+It is short because the wait delays the connection's other requests. After a timeout, the client asks again.
 """
 
 _DUPLICATE: Final = Failure(ErrorCode.INVALID_REQUEST, "The topic is listed more than once.")
@@ -62,7 +62,11 @@ _logger = logging.getLogger(__name__)
 
 
 class TopicHandlers(Handlers):
-    """Checks each topic of a request in Kafka's terms, and forwards those that pass."""
+    """Handles CreateTopics, DeleteTopics and CreatePartitions.
+
+    Each topic in a request is validated and authorized on the broker, so that errors match Kafka's. The
+    topics that pass are forwarded to the active coordinator.
+    """
 
     def __init__(self, broker: BrokerServices) -> None:
         super().__init__(broker)
@@ -194,7 +198,7 @@ class TopicHandlers(Handlers):
         if topic.assignments:
             return _NO_ASSIGNMENTS
         known = self.broker.image().topic(topic.name)
-        if known is not None and topic.count == len(known.partitions):  # The coordinator would accept this.
+        if known is not None and topic.count == len(known.partitions):  # Kafka treats this as an error.
             return Failure(ErrorCode.INVALID_PARTITIONS, f"Topic already has {topic.count} partition(s).")
         return PartitionCount(name=topic.name, partitions=max(topic.count, 0))
 
@@ -255,7 +259,7 @@ def denial(call: Call, operation: str, topic: str) -> Failure | None:
 
 
 def invalid_name(topic: str) -> Failure | None:
-    """Return INVALID_TOPIC_EXCEPTION if the name breaks the rules for topic names."""
+    """Return an INVALID_TOPIC_EXCEPTION failure if the topic name is not valid, or else None."""
     try:
         check_topic_name(topic)
     except InvalidTopicNameError as error:

@@ -1,4 +1,4 @@
-"""The requests that Kafka's clients send to a transaction coordinator."""
+"""Handles the requests that Kafka's clients send to a transaction coordinator."""
 
 from __future__ import annotations
 
@@ -147,9 +147,8 @@ class TransactionHandlers(Handlers):
         transactional_id, group = request.transactional_id, request.group_id
         if refusal := call.check(*_WRITE_ID, transactional_id) or check_group(call, READ, group):
             return wire.AddOffsetsToTxnResponse(error_code=refusal)
-        if (
-            self.broker.image().topic(OFFSETS_TOPIC) is None
-        ):  # Producers look for the group's host only later.
+        # FindCoordinator normally creates this topic, but a producer looks up the group only afterwards.
+        if self.broker.image().topic(OFFSETS_TOPIC) is None:
             await CoordinatorHandlers(self.broker).create_internal_topic(OFFSETS_TOPIC, group, call)
         sender = ProducerEpoch(request.producer_id, request.producer_epoch)
         return wire.AddOffsetsToTxnResponse(
@@ -235,9 +234,7 @@ class TransactionHandlers(Handlers):
 
 
 async def _hosted(call: Call) -> AsyncIterator[tuple[str, ours.TransactionRecord]]:
-    """Yield each transactional id that this broker coordinates and the client may describe, with its
-    state.
-    """
+    """Yield the id and state of each transaction that this broker coordinates and the client may describe."""
     request = ours.ListTransactionsRequest()
     while True:
         page = await call.rpc(methods.LIST_TRANSACTIONS, request)

@@ -1,4 +1,7 @@
-"""The envelope of a Kafka record batch (message format 2): its header, checksum and compression. Pure."""
+"""Reads and writes the header, checksum and compression of a Kafka record batch (message format 2).
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,8 @@ from streamkeep_common.records import Codec, decompress
 
 MAGIC = 2
 
-# The attribute bits besides the codec. The codec numbers and the last two bits are the same in a frame.
+# The attribute bits besides the codec. The log's format uses the same codec numbers, and the same bits for
+# TRANSACTIONAL and CONTROL.
 APPEND_TIME = 1 << 3
 TRANSACTIONAL = 1 << 4
 CONTROL = 1 << 5
@@ -34,8 +38,8 @@ HEADER_BYTES = _HEADER_START + _HEADER.size
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_BYTES = 16
 
-# Length, attributes, timestamp and offset delta; a key of version 0 and the type; a value of version 0 and
-# coordinator epoch 0; no headers.
+# The control records of transaction markers. Each has a length, attributes, and timestamp and offset deltas;
+# a key with version 0 and the marker type; a value with version 0 and coordinator epoch 0; and no headers.
 _ABORT_ROW = bytes.fromhex("20 00 00 00  08 0000 0000  0c 0000 00000000  00")
 _COMMIT_ROW = bytes.fromhex("20 00 00 00  08 0000 0001  0c 0000 00000000  00")
 CONTROL_BATCH_BYTES = HEADER_BYTES + len(_COMMIT_ROW)
@@ -94,7 +98,7 @@ def place_batch(batch: bytes | memoryview, base_offset: int, leader_epoch: int) 
 def control_batch(
     offset: int, leader_epoch: int, *, timestamp_ms: int, producer_id: int, producer_epoch: int, commit: bool
 ) -> bytes:
-    """Build a transaction marker."""
+    """Build a Kafka control batch that contains a commit or abort marker."""
     header = BatchHeader(
         TRANSACTIONAL | CONTROL, 0, timestamp_ms, timestamp_ms, producer_id, producer_epoch, NO_SEQUENCE, 1
     )
@@ -112,7 +116,7 @@ def decompress_rows(codec: Codec, records: bytes) -> bytes:
 
 
 def _decompress_xerial(records: bytes) -> bytes:
-    """Decompress the framing of Java's snappy library: a header, and raw blocks with their lengths."""
+    """Decompress snappy data in Java's (xerial) framing: a header, followed by length-prefixed blocks."""
     blocks: list[bytes | memoryview] = []
     at, room = _XERIAL_HEADER_BYTES, MAX_RECORDS_BYTES
     while at < len(records):

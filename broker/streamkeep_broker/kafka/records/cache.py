@@ -1,4 +1,7 @@
-"""Caches recent batches in Kafka's format, so that caught-up consumers need no conversion. Pure."""
+"""Caches recent batches in Kafka's format, so that caught-up consumers need no conversion.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Converts the log's frames to the batches that Kafka consumers read. Pure."""
+"""Converts stored batches (frames) to the record batches that Kafka's consumers read.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,7 @@ class FetchedBatch(NamedTuple):
 
     data: bytes
     ends_in_gap: bool = False
-    """Whether compaction has removed the record at the batch's last offset."""
+    """Whether the batch's last offset has no record for the consumer, for example after compaction."""
 
 
 def convert_frame(header: FrameHeader, payload: bytes) -> Generator[None, None, FetchedBatch]:

@@ -1,6 +1,7 @@
-"""Validates a batch from a Kafka producer and converts it to the batch that the log stores. Pure.
+"""Validates a batch from a Kafka producer and converts it to the format that the log stores.
 
-One Kafka batch becomes one frame with the same codec, so offsets and sequence numbers need no translation.
+One Kafka batch becomes one stored batch with the same codec, so offsets and sequence numbers need no
+translation. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -42,16 +43,14 @@ STEP_ITEMS = 2_000
 
 
 class ProducedBatch(NamedTuple):
-    """A converted batch, with the arguments that `Partition.append` takes."""
+    """A Kafka producer's batch after conversion to the log's format, ready for `Partition.append`."""
 
     batch: RecordBatch
     """The header fields. The records are in `payload`."""
     payload: bytes
     converted: ConvertedRecords
     is_verbatim: bool
-    """Whether the producer's own bytes may be sent to Kafka consumers, instead of converting the stored batch
-    back.
-    """
+    """Whether Kafka consumers can be sent the producer's original bytes, which saves converting back."""
 
 
 def convert_produced(

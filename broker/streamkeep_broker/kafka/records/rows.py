@@ -1,4 +1,4 @@
-"""The per-record loops of the conversion between Kafka's rows and the log's columns. Pure.
+"""The per-record loops that convert between Kafka's records (rows) and the columns that the log stores.
 
 A row is a record of Kafka's message format 2. All its numbers except the attributes are zigzag varints, and a
 length of -1 means null:
@@ -6,10 +6,11 @@ length of -1 means null:
     length, attributes (1 byte), timestamp delta, offset delta, key length, key, value length, value,
     header count, and for each header: name length, name, value length, value
 
-The columns are the fields of `Records` in records.proto.
+The columns are the fields of `Records` in records.proto. This module performs no I/O.
 
-This module runs as it is, or compiled by mypyc (see `compiled`), so it imports nothing from the project.
-`i64` is an ordinary integer in Python and a machine word when compiled, so it only holds bounded values.
+The code runs either as plain Python or compiled by mypyc (see `compiled`), so it imports nothing from the
+project. `i64` is an ordinary integer in Python and a machine word when compiled, so it is used only for
+bounded values.
 """
 
 from __future__ import annotations
@@ -52,9 +53,7 @@ _ZIGZAGS: Final = _VARINTS[::2]
 _KEY_PREFIXES: Final = [_KEY_TAG + length for length in _VARINTS[:_TABLE_SIZE]]
 _VALUE_PREFIXES: Final = [_VALUE_TAG + length for length in _VARINTS[:_TABLE_SIZE]]
 _ROW_PREFIXES: Final = [length + b"\x00" for length in _ZIGZAGS]
-"""The first bytes of a Kafka record, indexed by its length: that length as a varint, and a zero attributes
-byte.
-"""
+"""The first bytes of a Kafka record, indexed by its length: the length varint and a zero attributes byte."""
 
 
 def _varint(number: i64) -> bytes:
@@ -102,9 +101,9 @@ def _read_signed_varlong(data: bytes, at: i64) -> tuple[int, i64]:
 
 
 class RowReader:
-    """Reads a batch's uncompressed rows into columns, some at a time.
+    """Parses the uncompressed records of a Kafka batch into the log's columns, in steps of bounded size.
 
-    Memory use is proportional to the size of `data`, whatever counts and lengths the rows claim.
+    Memory use is proportional to the size of `data`, whatever counts and lengths the records claim.
     """
 
     def __init__(self, data: bytes, record_count: int, max_headers_per_record: int) -> None:

@@ -32,7 +32,7 @@ class Codec(NamedTuple):
 
 
 class Encoded(NamedTuple):
-    """Stands in for a structure that is already encoded, so that a large response can be built in steps."""
+    """A nested structure that was encoded in advance, so that a large response can be built in steps."""
 
     data: bytes
 

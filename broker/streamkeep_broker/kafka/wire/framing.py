@@ -1,4 +1,4 @@
-"""The size prefix and the headers around Kafka's requests and responses."""
+"""Reads and writes the size prefix and the header that precede each Kafka request and response."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class RequestPrefix(NamedTuple):
     """The fixed-size start of every request, which is validated before the rest of the request is read."""
 
     size_bytes: int
-    """The size of the request without this field."""
+    """The size of the request, not counting the four bytes of this field."""
     key: int
     version: int
     correlation_id: int
@@ -49,16 +49,15 @@ def decode_request(api: Api[Q, Any], version: int, data: bytes) -> tuple[str, Q]
     client_id = reader.take(size).decode(errors="replace") if size > 0 else ""
     if is_flexible:
         for _ in reader.tagged_fields():
-            pass  # Headers define none.
+            pass  # The request header defines no tagged fields, so skip them all.
     return client_id, _codec(api, api.request, version).read(reader)
 
 
 def encode_response(api: Api[Any, R], version: int, correlation_id: int, response: R) -> bytes:
     """Return the complete response, including its size and header."""
     out, is_flexible = bytearray(INT32.size) + INT32.pack(correlation_id), version >= api.flexible_since
-    if (
-        is_flexible and api.key != API_VERSIONS_KEY
-    ):  # A client reads that header before it knows the versions.
+    # The ApiVersions response header has no tagged fields, so that clients of any version can parse it.
+    if is_flexible and api.key != API_VERSIONS_KEY:
         out.append(0)
     _codec(api, api.response, version).write(out, response)
     INT32.pack_into(out, 0, len(out) - INT32.size)

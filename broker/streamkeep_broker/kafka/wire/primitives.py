@@ -11,7 +11,7 @@ MAX_REQUEST_ITEMS: Final = 50_000
 """The most array items and tagged fields in one request. This bounds the time and memory to decode it."""
 MAX_STRING_BYTES: Final = 2**15 - 1
 MAX_VARINT_BYTES: Final = 5
-"""Outside of record batches, varints have 32 bits."""
+"""The longest encoding of a varint. Outside of record batches, varints have at most 32 bits."""
 
 INT16: Final = Struct(">h")
 INT32: Final = Struct(">i")

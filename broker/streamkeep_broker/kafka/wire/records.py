@@ -15,15 +15,16 @@ READ_COMMITTED: Final = 1
 
 
 def is_read_committed(isolation_level: int) -> bool:
-    """Interpret an `isolation_level` field. Raises MalformedError for an unknown level."""
+    """Return whether an `isolation_level` is read_committed. Raises MalformedError for an unknown level."""
     if isolation_level not in (READ_UNCOMMITTED, READ_COMMITTED):
-        raise MalformedError(f"there is no isolation level {isolation_level}")
+        raise MalformedError(f"the isolation level must be 0 or 1, not {isolation_level}")
     return isolation_level == READ_COMMITTED
 
 
 def hide_storage_errors(partitions: Iterable[PartitionProduceResponse | PartitionData]) -> None:
-    """Replace KAFKA_STORAGE_ERROR, which old clients do not know, with the retriable
-    NOT_LEADER_OR_FOLLOWER.
+    """Replace KAFKA_STORAGE_ERROR, which old clients do not know, with NOT_LEADER_OR_FOLLOWER.
+
+    Clients retry after either error.
     """
     for each in partitions:
         if each.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
