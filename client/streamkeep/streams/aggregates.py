@@ -1,7 +1,8 @@
-"""The aggregate functions for `agg`. All of them ignore None and NaN, as SQL and pandas do.
+"""The aggregate functions that `Stream.agg` and `Windows.agg` take. All of them ignore None and NaN, as SQL
+and pandas do.
 
-JSON has no infinity, so a record that would make a result infinite counts as a processing error. The
-application's `errors` option decides what happens to that record.
+JSON has no infinity, so an infinite value that would become part of a result counts as a processing error.
+The application's `errors` option decides what happens to the record that has it.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ _time = operator.itemgetter(0)
 class Aggregate(Generic[V_contra]):
     """An aggregate function, such as a sum or a mean, that computes one column of the result of `agg`.
 
+    `of` extracts the value to aggregate from a record's value, or is None to aggregate the whole value.
     `summarize` builds a state from a non-empty list of values and their timestamps. `merge` combines two
     states into one, without modifying either. `result` turns a state into the column's value, and is passed
     None if there has been no input.
@@ -93,10 +95,9 @@ def first(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggrega
 
 
 def last(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
-    """Aggregate to the value of the record with the latest timestamp. On a tie, the last to arrive wins.
+    """Keep the value with the latest timestamp. On a tie, the one that arrived last wins.
 
-    `of` extracts what to keep from a record's value, by default all of it. `value` is the type of what is
-    kept.
+    `of` extracts the value from a record. Pass its type as `value` if it is not a plain JSON type.
     """
     return Aggregate(
         "last",
@@ -110,7 +111,10 @@ def last(of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregat
 
 
 def collect(limit: int, of: Callable[[V], Any] | None = None, *, value: Any = None) -> Aggregate[V]:
-    """Collect a list of the earliest `limit` values, in the order of their timestamps."""
+    """Collect a list of the earliest `limit` values, in the order of their timestamps.
+
+    `of` extracts the value from a record. Pass its type as `value` if it is not a plain JSON type.
+    """
     if not isinstance(limit, int) or limit < 1:
         raise ValueError(f"the first argument of collect must be a limit of at least 1, not {limit!r}")
     return Aggregate(

@@ -47,7 +47,8 @@ class App:
     commit_interval  the minimum time between two commits.
     idle_after       a partition that is fully read and silent for this long no longer holds back event time.
                      If all are idle, event time follows the clock. With None, only records advance it.
-    max_clock_skew   a record further ahead of the clock is processed, but does not advance event time.
+    max_clock_skew   a record whose time is more than this ahead of the clock is processed, but does not
+                     advance event time.
     session_timeout  a process loses its tasks after this long without a heartbeat. Default: the brokers'.
     """
 
@@ -104,10 +105,13 @@ class App:
         value: Any = bytes,
         time: Callable[[Any], Instant] | None = None,
     ) -> Stream[Any, Any]:
-        """Return a stream of the records of a topic. `key` and `value` are `bytes`, `str`, a `Serializer`, or
-        a type to decode JSON into. Tombstones are skipped unless the type includes None. `time` gives a
-        value's event time in place of the record's timestamp, as milliseconds, a datetime or ISO 8601
-        text."""
+        """Return a stream of the records of a topic.
+
+        `key` and `value` are each `bytes`, `str`, a `Serializer`, or a type to decode JSON into. Tombstones
+        are skipped unless the value type includes None. `time` is a function that extracts the event time
+        from a value, as milliseconds, a datetime or ISO 8601 text. Without it, the record's timestamp is the
+        event time.
+        """
         return Stream(self._graph, self._graph.add(self._source(topic, key, value, time)))
 
     def table(
@@ -210,7 +214,9 @@ class App:
             yield Driver(run, self._sources)
 
     def describe(self, style: Literal["text", "mermaid"] = "text") -> str:
-        """Return the topics, steps and stores as a tree or as a Mermaid flowchart. It needs no cluster."""
+        """Describe the application's topics, steps and state stores as a text tree or a Mermaid flowchart.
+        This needs no cluster.
+        """
         if style not in ("text", "mermaid"):
             raise ValueError(f"style must be 'text' or 'mermaid', not {style!r}")
         return (as_text if style == "text" else as_mermaid)(plan(self._graph), {})

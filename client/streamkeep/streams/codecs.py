@@ -57,8 +57,8 @@ class Codec:
     def read(self) -> Callable[[bytes], Any]:
         """The decoding function to use for records that other programs wrote.
 
-        Unlike `decode`, it does not accept the type-tagged JSON of our own state stores. That format is
-        decoded without validation, so it must not be accepted from outside.
+        Unlike `decode`, it rejects the type-tagged JSON that state stores use (see `exact.py`), because that
+        format is decoded without validation and is therefore unsafe for outside data.
         """
         return self.decode_json or self.decode
 
@@ -100,7 +100,7 @@ def key_codec(given: Any) -> Codec:
     """Return a codec for the key type or format `given`. Equal keys are encoded as equal bytes."""
     codec = source_codec(given)
     if codec.name == "bytes":
-        return replace(codec, encode=bytes.__bytes__)  # Checks the type without a call in Python.
+        return replace(codec, encode=bytes.__bytes__)  # Rejects other types, and is implemented in C.
     if codec.name == "str" or codec.encode is encode_by_type:
         return codec
     if codec.name != "json":
@@ -153,13 +153,15 @@ def _reserialized(codec: Codec, data: bytes) -> bytes:
 
 
 def json_codec(kind: Any) -> Codec:
-    """Return a codec that uses JSON for any type, including `str` and `bytes`."""
+    """Return a codec that serializes values of the type `kind` as JSON, even if `kind` is `str` or `bytes`.
+    Raises TypeError if the type cannot be decoded from JSON.
+    """
     shape = msgspec.inspect.type_info(kind)
     if isinstance(shape, msgspec.inspect.CustomType) and kind is not object and not is_supported(kind):
         raise TypeError(
             f"{kind!r} cannot be read from JSON: use a Struct, a dataclass, a pydantic model or a Serializer"
         )
-    # Records keep their plain JSON if it reads back equal, so that earlier releases can read them too.
+    # A value is stored as plain JSON if it decodes to an equal value, so that earlier releases can read it.
     is_extended = any(is_supported(each) for _, each in classes_in(kind))
     stored = _StoredJson(kind, identical if is_extended else partial(_equal, kind))
     fields = tuple(field.encode_name for field in getattr(shape, "fields", ()))
@@ -169,10 +171,10 @@ def json_codec(kind: Any) -> Codec:
 
 
 def state_codec(kind: Any) -> Codec:
-    """Return a JSON codec for state stores, which is stricter than `json_codec`.
+    """Return a JSON codec for values of the type `kind` in a state store.
 
-    A stored value must decode to the same Python types, not merely to an equal value. Decoding raises
-    ValueError if the data has a field that `kind` no longer declares.
+    It is stricter than `json_codec`: a stored value must decode to the same Python types, not merely to an
+    equal value. Decoding raises ValueError if the data has a field that `kind` no longer declares.
     """
     codec = replace(json_codec(kind), encode_state=_StoredJson(kind, identical).encode_state)
     has_fields = any(fields_of(each) for _, each in classes_in(kind))
@@ -184,8 +186,10 @@ def _equal(kind: Any, value: Any, back: Any) -> bool:
 
 
 def check_storable(value: Any, encode_state: Callable[[Any], bytes]) -> None:
-    """Raise UnstorableValueError if the value cannot be written to a state store. For speed, the slower
-    `encode_state` is tried only if the value cannot be encoded as plain JSON.
+    """Raise StateError if the value cannot be written to a state store.
+
+    For speed, a value that can be encoded as plain JSON passes at once. The slower `encode_state` is tried
+    only for other values.
     """
     try:
         encode_json(value)
@@ -204,7 +208,7 @@ class _StoredJson:
         self._exact = ExactForm(kind)
 
     def encode_state(self, value: Any) -> bytes:
-        with suppress(*JSON_ERRORS):  # The exact form either stores the value or says what is wrong with it.
+        with suppress(*JSON_ERRORS):  # On an error, `ExactForm` stores the value or reports the problem.
             data = encode_json(value)
             if self._is_same(value, self.decode_json(data)):
                 return data

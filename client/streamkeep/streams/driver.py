@@ -66,9 +66,10 @@ class Driver:
         self._run.settle()
 
     def advance(self, by: Duration) -> None:
-        """Advance event time, which closes windows and fires timers. Every input moves to the latest event
-        time of any input, plus `by`. Without this call, an input that has had no record holds back event
-        time.
+        """Advance event time, which closes windows and fires timers.
+
+        The event time of every input partition is set to the latest event time of any of them, plus `by`.
+        Without this call, a partition that has received no record holds back event time.
         """
         by_ms = duration_ms(by, "by")
         sources = [each for task in self._run.tasks.values() for each in task.sources]
@@ -81,7 +82,9 @@ class Driver:
                 self._run.settle()
 
     def end(self) -> None:
-        """End the input as `run(until="end")` does: all windows close and all pending timers fire."""
+        """Signal the end of the input, as in `run(until="end")`: all windows close and all pending timers
+        fire.
+        """
         self._run.finish()
 
     def restart(self) -> None:

@@ -99,8 +99,10 @@ class Stream(Generic[K, V]):
     def map_async(
         self, function: Callable[[V], Awaitable[W]], *, concurrency: int = 16, value: Format[W] | None = None
     ) -> Stream[K, W]:
-        """Like `map`, for remote calls: up to `concurrency` run concurrently, and results keep their order.
-        All calls of a process run on one event loop, so they can share connections."""
+        """Like `map`, but `function` is a coroutine function, such as a call to a remote service. Up to
+        `concurrency` calls run at once, and the results keep the order of the records. All calls in a process
+        run on one event loop, so they can share connections.
+        """
         if concurrency < 1:
             raise ValueError(f"concurrency must be at least 1, not {concurrency}")
         return self._then("map_async", stateless.MapAsync, (function, concurrency), value=codec_of(value))
@@ -155,9 +157,11 @@ class Stream(Generic[K, V]):
         return self._then("merge", Operator, None, role=Role.MERGE, name=name, inputs=inputs, value=codec)
 
     def in_order(self, *, name: str = "") -> Stream[K, V]:
-        """Order the records of different source partitions by event time, for a `fold` or `process` that
-        follows `key_by` or `merge`. Each partition keeps its own order, and records wait for the slowest
-        partition."""
+        """Sort the records of different source partitions by event time. Use this after `key_by` or `merge`
+        if a later `fold` or `process` depends on the order of records.
+
+        The records of each partition stay in their own order, and all records wait for the slowest partition.
+        """
         step = self._graph.stateful(
             Role.ORDER, "in_order", (self._step,), InOrder, None, name=name, value=self._step.value
         )
@@ -203,8 +207,9 @@ class Stream(Generic[K, V]):
     def window(
         self, window: WindowSpec, *, grace: Duration = "0s", emit: Literal["final", "updates"] = "final"
     ) -> Windows[K, V]:
-        """Group each key's records by event time. A window takes records until `grace` after its end and
-        then emits its result once. With `emit="updates"` it emits running results instead."""
+        """Group each key's records into windows by event time. A window accepts records until `grace` after
+        its end, and then emits its result once. With `emit="updates"`, it emits running results instead.
+        """
         if not isinstance(window, WindowSpec):
             raise TypeError(
                 f"a window is made by tumbling, hopping, daily, sliding or session, not {window!r}"
@@ -249,18 +254,19 @@ class Stream(Generic[K, V]):
         name: str = "",
     ) -> Stream[K, W]:
         """Join each record by key with a table or another stream, and drop the records that have no match.
-
         `merge` combines the two values.
 
-        With a table, a record matches the row that was valid at the record's event time. An aggregated table
-        is looked up at the record's watermark instead. Each task keeps up to 32 MiB of old rows, or more if
-        needed to cover `grace`.
+        With a table, a record matches the row that was valid at the record's event time. If the table is the
+        result of an aggregation, the record's watermark is used instead: the greatest event time that its
+        source partition had reached. Each task keeps up to 32 MiB of old rows, or more if needed to cover
+        `grace`.
 
-        A table with `everywhere=True` is always read in its current state. `on` may compute the key to look
-        up in it.
+        A table with `everywhere=True` is always read in its current state. For such a table, `on` may be a
+        function that computes the lookup key from the record's value.
 
-        With a stream, records match if their times are at most `within` apart. Both sides are kept for
-        `within` plus `grace`. A result has both records' headers, and the left record wins if names clash.
+        With a stream, records match if their times are at most `within` apart. The records of both sides are
+        kept for `within` plus `grace`. A result has both records' headers, and the left record wins if names
+        clash.
         """
         return self._join(other, _join_of("join", merge, other, within, grace), on, value, name)
 
@@ -275,7 +281,9 @@ class Stream(Generic[K, V]):
         value: Format[W] | None = None,
         name: str = "",
     ) -> Stream[K, W]:
-        """Like `join`, but a record without a match is merged with None, as soon as no match can arrive."""
+        """Like `join`, but a record without a match is kept: once no match can arrive any more, `merge` is
+        called with None for the other side.
+        """
         return self._join(other, _join_of("left_join", merge, other, within, grace), on, value, name)
 
     def outer_join(
@@ -374,8 +382,9 @@ class Table(Generic[K, V]):
         value: Format[W] | None = None,
         name: str = "",
     ) -> Table[K, W]:
-        """Return a table of the merged values of the keys that both tables have. A row changes when either
-        side does."""
+        """Join two tables by key. The result has a row for each key that both tables have, computed by
+        `merge` from the two values. It is updated when either side changes.
+        """
         return self._join(other, Join("join", merge), value, name)
 
     def left_join(
@@ -390,21 +399,24 @@ class Table(Generic[K, V]):
         return self._join(other, Join("left_join", merge), value, name)
 
     def changes(self) -> Stream[K, V | None]:
-        """Return the table's updates as a stream, with None for a deleted key. An aggregation may skip
-        intermediate values."""
+        """Return the table's updates as a stream, with None for a deleted key. If the table is the result of
+        an aggregation, several updates of a key may be combined into one.
+        """
         return Stream(self._graph, self._graph.stateless(self._partitioned(), "changes", Operator, None))
 
     def to(self, topic: str, *, key: Format[K] | None = None, value: Format[V] | None = None) -> None:
-        """Write the updates to a topic. If it is missing, it is created as a compacted topic."""
+        """Write the table's updates to a topic. If the topic does not exist, it is created as a compacted
+        topic.
+        """
         _add_sink(self._graph, self._partitioned(), topic, key, value)
 
     def get(self, key: K) -> V | None:
         """Return the committed value of a key, or None. Any thread may call this while the application runs
         or is tested.
 
-        It waits up to 30 s while the process is starting or the table is being restored or first loaded, and
-        then raises NotReadyError. It also returns None for a key whose task runs in another process; a `View`
-        sees all keys.
+        While the process is starting, or the table is being restored or first loaded, the call waits for up
+        to 30 s and then raises NotReadyError. A key whose task runs in another process also gives None. To
+        read all keys, write the table to a topic and use a `View`.
         """
         value: V | None = self._read(_running_state(self._graph).fetch, self._step.key.encode(key))
         return value
@@ -521,8 +533,10 @@ class WindowResults(Stream[K, Window[W]]):
     """A stream of window results, as returned by `count`, `agg` and `fold` of `Windows`."""
 
     def retain(self, retention: Duration, *, name: str = "") -> WindowTable[K, W]:
-        """Store the window results so that they can be queried. Each is kept for at least `retention` of
-        event time after its window ends. Open windows are included if they have `emit="updates"`."""
+        """Store the window results in a table that can be queried. Each result is kept for at least
+        `retention` of event time after its window ends. With `emit="updates"`, the table also has the running
+        results of open windows.
+        """
         step = self._graph.stateful(
             Role.RETAIN,
             "retain",
@@ -543,9 +557,11 @@ class WindowTable(Generic[K, W]):
         self._step = step
 
     def get(self, key: K, start: Instant | None = None, end: Instant | None = None) -> list[Window[W]]:
-        """Return the committed results of a key whose windows overlap the range from `start` up to but not
-        including `end`, oldest first. None leaves that side open. Like `Table.get`, it sees only this
-        process's tasks and waits while they are restored."""
+        """Return the committed results of a key's windows that overlap a time range, oldest first.
+
+        The range runs from `start` up to but not including `end`, and None means no limit on that side. Like
+        `Table.get`, this sees only the tasks of this process, and waits while they are being restored.
+        """
         start_ms = NO_TIME if start is None else instant_ms(start)
         end_ms = END_OF_TIME if end is None else instant_ms(end)
         if end_ms <= start_ms:
@@ -626,8 +642,9 @@ def _result_key(source: Step) -> Codec:
 
 
 def _state_traits(state_type: Any) -> tuple[str, ...]:
-    """Return "field <name>" for each field of the state type.
+    """Return "field <name>" for each field of a step's state type.
 
-    The next start compares these strings, to detect a removed or renamed field.
+    These strings are stored with the topology, so that a later version of the program is refused at startup
+    if it has removed or renamed a field.
     """
     return tuple(f"field {name}" for name in json_codec(state_type).fields)

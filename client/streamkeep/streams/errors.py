@@ -14,7 +14,9 @@ class TopologyError(StreamkeepError):
 
 
 class ProcessingError(StreamkeepError):
-    """A record could not be decoded or encoded, or a function raised. `__cause__` is the original error."""
+    """Raised when a record cannot be decoded or encoded, or when a user's function raises an exception.
+    `__cause__` is the original error.
+    """
 
     advice = (
         "The record was not committed and is read again at the next start. "
@@ -26,7 +28,7 @@ class StateError(StreamkeepError):
     """Raised when state would not read back unchanged after being stored, or when stored state cannot be
     read."""
 
-    advice = "Name the type with value= or state= on the step that makes the value."
+    advice = "Declare the value's type with value= or state= on the step that produces it."
 
 
 class NotReadyError(StreamkeepError):

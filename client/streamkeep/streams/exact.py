@@ -59,8 +59,8 @@ _TEXTS: dict[type, tuple[Callable[[Any], str], Callable[[str], Any]]] = {
 _PARSERS = {kind.__name__: parse for kind, (_, parse) in _TEXTS.items()}
 
 _subclasses: dict[str, type] = {}
-"""The enum and NamedTuple classes seen in state values where a base type such as str was declared,
-by name.
+"""The enum and NamedTuple classes that state values have used without declaring them, by module and class
+name. An example is a string enum in a field that is declared as `str`.
 """
 
 
@@ -73,9 +73,11 @@ class UnstorableValueError(StateError):
 
 
 def identical(value: Any, back: Any) -> bool:
-    """Return whether `back`, a decoded copy, is identical to `value`. Unlike `==`, this compares types and
-    every field, and NaN equals NaN. An int may come back as the equal float, because type hints allow an int
-    wherever they say float."""
+    """Return whether `back`, the result of encoding and decoding `value`, is identical to it.
+
+    Unlike `==`, this compares types and every field, and NaN equals NaN. An int may come back as the equal
+    float, because type hints allow an int wherever they say float.
+    """
     kind = type(value)
     if kind is not type(back):
         return kind is int and type(back) is float and value == back
@@ -204,7 +206,7 @@ class ExactForm:
         return {each: place for place, each in self._classes.items()}
 
     def encode(self, value: Any) -> bytes:
-        """Encode a value as JSON that preserves its Python types. Raises StateError if it cannot be
+        """Encode a value as JSON that preserves its Python types. Raises StateError if the value cannot be
         stored.
         """
         try:

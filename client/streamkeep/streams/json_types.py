@@ -1,5 +1,4 @@
-"""JSON encoding and decoding for types that msgspec lacks: pydantic models and the containers in
-`collections`."""
+"""JSON encoding and decoding with msgspec, extended to pydantic models and `collections` containers."""
 
 from __future__ import annotations
 

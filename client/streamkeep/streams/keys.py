@@ -1,9 +1,9 @@
 """Serializes keys as canonical JSON, so that keys that are equal in their declared type have the same bytes.
 
-Canonical JSON is compact. Fields are in their declared order, and the members of dicts and sets are sorted. A
-whole number has a fraction only where the type says `float`, a Decimal has no trailing zeros, and a time with
-an offset is in UTC. These bytes choose partitions and identify stored state, so the format must never change.
-`KeyVariants` covers the cases in which equal keys can still differ.
+Canonical JSON has no whitespace. Fields are in their declared order, and the members of dicts and sets are
+sorted. A whole number is written as 1.0 only where the type says `float`, a Decimal has no trailing zeros,
+and a time with an offset is in UTC. These bytes choose partitions and identify stored state, so the format
+must never change. `KeyVariants` handles the cases in which equal keys can still have different bytes.
 """
 
 from __future__ import annotations
@@ -74,11 +74,12 @@ class _Cache(dict[bytes, bytes]):
 class KeyVariants:
     """Serializes keys whose equal values can have different JSON, such as the Decimals 1.0 and 1.00.
 
-    By default, trailing zeros are stripped and times are converted to UTC.
+    By default it normalizes them, by stripping trailing zeros and converting times to UTC.
     """
 
-    # Dataclass fields with `compare=False` also cause variants, but are kept. Normalization is off for state
-    # from releases that lacked it, because it would move keys to other partitions.
+    # Equal keys can also differ in dataclass fields with `compare=False`, which are serialized unchanged.
+    # Normalization is off for state from releases that lacked it, because it would move keys to other
+    # partitions.
 
     def __init__(self, kind: Any, decode: Callable[[bytes], Any]) -> None:
         self.uncompared = _uncompared_fields(kind)

@@ -69,7 +69,9 @@ class MemoryRun(Queries):
                     self._deliver(batch.split(each.fetched)[1])
 
     def write(self, write: Write) -> None:
-        """Append to a topic. Records without key and partition go to partition 0."""
+        """Append records to an in-memory topic, and queue them for the tasks that read it. Records with
+        neither a key nor a partition go to partition 0.
+        """
         self.topics[write.topic].append(write)
         keys = write.keys or [None] * len(write.values)
         if (table := self._latest.get(write.topic)) is not None:

@@ -1,4 +1,4 @@
-"""The counters of one process of an application."""
+"""The metrics that one process of a streams application reports."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Metrics:
     restored        changelog records that were read to rebuild state.
     commits         commits that succeeded.
     tasks           tasks that are running. `restoring` counts those that are still restoring their state.
-    lag             offsets between the running tasks and the ends of their source partitions.
+    lag             the total consumer lag of the running tasks on their source partitions.
     """
 
     read: int = 0

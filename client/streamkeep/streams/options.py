@@ -50,8 +50,9 @@ class Options:
 
 
 def internal_topic(app: str, step: str, suffix: Literal["state", "keyed"]) -> str:
-    """Return the name of an internal topic, `<app>.<step>.<suffix>`. A name that is too long is truncated and
-    gets a hash."""
+    """Return the name of a step's changelog topic, `<app>.<step>.state`, or of its repartition topic,
+    `<app>.<step>.keyed`. A name that would be too long is truncated, and a hash keeps it unique.
+    """
     stem, room = f"{app}.{step}", MAX_TOPIC_NAME - len(suffix) - 1
     if len(stem) > room:
         stem = f"{stem[: room - 17]}-{sha256(stem.encode()).hexdigest()[:16]}"

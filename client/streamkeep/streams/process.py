@@ -14,9 +14,11 @@ W = TypeVar("W")
 
 
 class Process(ABC, Generic[K, V, W]):
-    """Custom stateful processing for `Stream.process`. Subclass it as a dataclass whose fields all have
-    defaults. There is one instance for each key, and its fields are its state. An instance that equals a new
-    one and has no timer takes no space.
+    """The base class for custom stateful processing with `Stream.process`.
+
+    Subclass it as a dataclass whose fields all have defaults. There is one instance for each key, and its
+    fields are that key's state. An instance whose fields all have their defaults, and which has no timer, is
+    not stored.
 
     `key` is the instance's key, `now_ms` the time of the record or timer that is being handled, and `wake_ms`
     the time of the pending timer, or None.
@@ -28,7 +30,9 @@ class Process(ABC, Generic[K, V, W]):
 
     @abstractmethod
     def on_record(self, value: V, /) -> Iterable[W] | None:
-        """Handle one record, and yield any number of results. Each is copied as it is yielded."""
+        """Handle one record, and yield any number of results. Each result is copied as it is yielded, so
+        later changes to the state do not affect it.
+        """
 
     def on_timer(self) -> Iterable[W] | None:
         """Handle the key's timer, and yield any number of results. It is called when event time reaches the

@@ -1,5 +1,6 @@
-"""Lists the classes and fields within a declared type, each with its dotted path, such as
-`wallet.balance`."""
+"""Inspects the type that a user declared for a key, value or state, and lists the classes and fields within
+it. Each field is identified by its dotted path, such as `wallet.balance`.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +20,9 @@ class Field(NamedTuple):
 
 
 def is_record(kind: type) -> bool:
-    """Return whether instances of this class consist of named fields."""
+    """Return whether `kind` is a class with named fields: a dataclass, Struct, pydantic model, attrs class or
+    NamedTuple.
+    """
     return (
         dataclasses.is_dataclass(kind)
         or issubclass(kind, msgspec.Struct)

@@ -42,8 +42,9 @@ def duration_ms(given: Duration, what: str, *, minimum: int = 0) -> int:
 
 
 def duration_text(length_ms: int) -> str:
-    """Format a duration in the largest unit that divides it, so that "60m" and "1h" give the same step
-    name."""
+    """Format a duration in the largest unit that divides it, such as "1h" for 3,600,000 ms. Step names use
+    this form, so they do not depend on whether the user wrote "60m" or "1h".
+    """
     whole = ((unit, size) for unit, size in reversed(_DURATION.units) if length_ms % size == 0)
     unit, size = next(whole) if length_ms else ("s", 1)
     return f"{length_ms // size}{unit}"

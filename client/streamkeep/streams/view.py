@@ -18,15 +18,16 @@ V = TypeVar("V")
 
 
 class View(Handle, Mapping[K, V]):
-    """The latest committed value of each key of a topic, in memory and updated in the background.
+    """A read-only mapping with the latest committed value of each key of a topic. It is held in memory and
+    updated in the background.
 
     `bootstrap` is the cluster's bootstrap addresses or a `streamkeep.blocking.Client`. The constructor
     returns once it has loaded all records that were acknowledged before the call, so it waits for
     transactions that are open on the topic. With a `timeout` it raises NotReadyError if that takes longer. If
     a key is in several partitions, as after partitions were added, the record with the newest timestamp wins.
 
-    Reads are thread-safe and never block. They raise if the background updates have failed, and in a forked
-    child process. Use the view as a context manager, or `close` it.
+    Reads are thread-safe and never block. They raise an error if the background updates have failed, or if
+    they are made in a forked child process. Use the view as a context manager, or `close` it.
     """
 
     def __init__(
@@ -74,7 +75,7 @@ class View(Handle, Mapping[K, V]):
         return self._snapshot().values()
 
     def close(self) -> None:
-        """Stop following the topic. The values stay as they are."""
+        """Stop updating the view. It can still be read, and keeps the values that it has."""
         self._leave(self._copy.close)
 
     def _snapshot(self) -> dict[K, V]:

@@ -1,4 +1,6 @@
-"""The kinds of windows, and the result of one window."""
+"""The functions that define tumbling, hopping, daily, sliding and session windows, and the `Window` result
+type.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +38,11 @@ class Window(Struct, Generic[V]):
 
 @dataclass(frozen=True, slots=True)
 class WindowSpec:
-    """A window definition from `tumbling`, `hopping`, `daily`, `sliding` or `session`. For a session,
-    `size_ms` is the gap, and for a daily window it is an upper bound."""
+    """A window definition, as returned by `tumbling`, `hopping`, `daily`, `sliding` or `session`.
+
+    `size_ms` is the window's length. For session windows it is the inactivity gap, and for daily windows it
+    is an upper bound on the length of a day.
+    """
 
     kind: Literal["fixed", "sliding", "session"]
     size_ms: int
@@ -75,7 +80,9 @@ def hopping(size: Duration, every: Duration) -> WindowSpec:
 
 def daily(zone: str | ZoneInfo) -> WindowSpec:
     """Define one window for each calendar day in an IANA time zone, such as "Europe/Berlin". A day has 23 or
-    25 hours when the clocks change. If they skip midnight, it begins at the first time that exists."""
+    25 hours when the clocks change. If the change skips midnight, the day begins at the first local time that
+    exists.
+    """
     zone = zone.key if isinstance(zone, ZoneInfo) else zone
     try:
         ZoneInfo(zone)
@@ -88,7 +95,7 @@ def daily(zone: str | ZoneInfo) -> WindowSpec:
 
 
 def local_day(zone: str, time_ms: int) -> tuple[int, int]:
-    """Return the start and the end of the calendar day that contains a time."""
+    """Return the start and end timestamps of the calendar day in `zone` that contains `time_ms`."""
     midnights = _midnights_around(zone, time_ms // _DAY_MS)
     position = bisect_right(midnights, time_ms)
     return midnights[position - 1], midnights[position]
@@ -105,8 +112,8 @@ def _midnights_around(zone: str, utc_day: int) -> list[int]:
 
 
 def sliding(size: Duration) -> WindowSpec:
-    """Define sliding windows: each record ends a window that covers the preceding `size` for the record's
-    key.
+    """Define sliding windows. For each record there is one window, which ends with that record and covers the
+    records of the same key during the preceding `size`.
     """
     return WindowSpec("sliding", duration_ms(size, "size", minimum=1))
 

@@ -1,4 +1,6 @@
-"""The operator behind `count`, `agg` and `fold` without windows. `step.config` is an `Aggregation`."""
+"""The operator that implements `count`, `agg` and `fold` without windows. Its `step.config` is an
+`Aggregation`.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,7 @@ Steps with `expire_after` store their state in that form.
 
 
 class TimestampedState(NamedTuple):
-    """An aggregate's state, with the event time at which its key was last `active`, that is, had a record."""
+    """An aggregate's state, together with the event time of its key's latest record (`active`)."""
 
     active: int
     state: Any

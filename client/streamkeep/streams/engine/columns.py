@@ -32,17 +32,16 @@ class Columns(Struct):
     times: Sequence[int]
     watermarks: Sequence[int] | None = None
     """Each record's watermark: the greatest event time that its source partition had reached when it was
-    read.
+    read. None if the watermarks equal `times`.
 
-    The watermark decides whether the record is late, so lateness depends only on that partition's order. None
-    if the watermarks equal `times`.
+    The watermark decides whether a record is late, so lateness depends only on the order within that
+    partition.
     """
     headers: Sequence[Headers] | None = None
     origin: Origin | None = None
     rows: Sequence[int] | None = None
-    """Each record's index in the fetched batch that it came from (`origin`).
-
-    None if every record still has the same index as there.
+    """Each record's index in the fetched batch that it came from (`origin`), or None if all records still
+    have their original indexes.
     """
     timestamps: Sequence[int] | None = None
     """The records' original timestamps, which serve as the event time of tombstones.

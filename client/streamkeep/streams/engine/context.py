@@ -53,7 +53,9 @@ class Environment:
     """
 
     def latest_time(self) -> int:
-        """Return the current time plus `max_clock_skew`. A later event time counts as being in the future."""
+        """Return the latest event time that is still plausible: the current time plus `max_clock_skew`. Any
+        later time counts as being in the future.
+        """
         return self.now_ms() + self.options.max_clock_skew_ms
 
 

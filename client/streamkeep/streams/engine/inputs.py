@@ -49,7 +49,7 @@ class Input(Operator, ABC):
     @property
     @abstractmethod
     def position(self) -> int:
-        """Return the offset of the first record that was not processed."""
+        """Return the offset of the next record to process, which is also the offset to commit."""
 
     @abstractmethod
     def add(self, batch: ConsumedBatch) -> None:
@@ -134,7 +134,8 @@ class Source(Input):
     def advance_idle_time(self, elapsed_ms: int) -> None:
         """Note that the partition has had no records for another `elapsed_ms`, and emit its watermark.
 
-        Once the partition counts as idle, the watermark advances with the clock.
+        Once the partition has been without records for the `idle_after` option, it counts as idle, and its
+        watermark advances with the wall clock.
         """
         self.silent_ms += elapsed_ms
         idle_after_ms = self.context.environment.options.idle_after_ms
@@ -252,7 +253,8 @@ class Receiver(Input):
                 self.emit(self.decode_rows(rows, (self.topic_partition, offset)))
             case PartialChunk(starts, keys, records, times, data):
                 ((reader, _),) = self.outputs
-                if reader.step.role is Role.ORDER:  # The partials predate the step's `expire_after`.
+                # Partial aggregates from before `expire_after` was added bypass the ordering buffer.
+                if reader.step.role is Role.ORDER:
                     ((reader, _),) = reader.outputs
                 assert isinstance(reader, AggregateTable | FixedWindows), (
                     "only aggregating operators receive partial aggregates"

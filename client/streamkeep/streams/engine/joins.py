@@ -1,4 +1,4 @@
-"""Joins of a stream with a table, a global table or another stream. `step.config` is a `Join`."""
+"""The operators that join a stream with a table, a global table or another stream."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ _WARNING_INTERVAL_MS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """The configuration of a join. Its methods take a `left` and a `right` value, where None means that the
-    key has no row on that side.
+    """The configuration of a join. In a `left` or `right` argument, None means that the key has no row on
+    that side. In a `side` argument, 0 is the left side and 1 the right.
     """
 
     kind: JoinKind
@@ -100,7 +100,9 @@ class TableLookup(StatefulOperator):
         Empty if the table is an aggregate.
         """
         self.watermark_dated = NO_TIME
-        """Stored table rows with timestamps up to this time may be older than they appear."""
+        """The latest time up to which stored table rows may carry a timestamp that is later than their real
+        one.
+        """
         # Older releases stored the watermark as a row's timestamp. An update up to this time therefore
         # replaces the key's seemingly newer versions.
 
@@ -132,14 +134,16 @@ class TableLookup(StatefulOperator):
             self.emit_watermark(watermark)
 
     def finish(self) -> None:
-        """At the end of the input, shrink the history of old table rows to its size limit."""
+        """Shrink the history of old table rows to its size limit, because the stream has ended or is idle."""
         # Rows replaced within the grace period must be kept. Event time has stopped, so use the wall clock.
         self._drop_versions(self.context.environment.latest_time() - self.step.config.grace_ms)
 
     def _drop_versions(self, latest: int) -> None:
-        """Drop old versions of table rows that are no longer needed, or that exceed the size limit.
+        """Drop the old versions of table rows that are no longer needed, and then the oldest ones beyond the
+        size limit.
 
-        Versions that were still valid after the timestamp `latest` are exempt from the size limit.
+        Versions that were still valid after the timestamp `latest` are kept even if they exceed the size
+        limit.
         """
         if self.is_full():
             for time in self._history.drop_oldest(latest):

@@ -66,7 +66,7 @@ def _has_variants(step: Step) -> bool:
 
 class Placement:
     """Checks that each key of a stateful step arrives in the partition that the default partitioner would
-    choose.
+    choose for it. Otherwise a join would miss matches, or equal keys would get separate state.
     """
 
     # A misplaced key is an error if any input is repartitioned, because the key would miss its join partners.
@@ -91,7 +91,8 @@ class Placement:
     def check_records(self, keys: Iterable[bytes], side: int = 0) -> None:
         """Check that the keys from the step's input number `side` belong in this task's partition.
 
-        A misplaced key raises TopologyError or StateError. If it may be harmless, it only causes a warning.
+        A misplaced key raises TopologyError or StateError if any input of the step is repartitioned.
+        Otherwise it causes one warning, and no further keys are checked.
         """
         if not self._is_active or (key := self._misplaced(keys)) is None:
             return

@@ -1,7 +1,8 @@
-"""The format of repartition topics. Each record is a MessagePack array that begins with a type tag.
+"""The record format of repartition topics. Each record's value is a MessagePack array that begins with a type
+tag.
 
-Many of the user's records are packed into one record of the topic, called a chunk. A chunk can carry a
-watermark for each packed record, and saves per-record work in the broker and the clients.
+Many of the user's records are packed into one record of the topic, called a chunk. This leaves room for the
+watermark of each packed record, and saves per-record work in the broker and the clients.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from streamkeep_common.limits import KIB
 MAX_CHUNK_BYTES = 256 * KIB
 
 Row: TypeAlias = tuple[bytes, bytes | None, int, int, Headers]
-"""Key, value, time, watermark and headers of one record."""
+"""One of the user's records in serialized form: its key, value, event time, watermark and headers."""
 
 Partial: TypeAlias = tuple[int, bytes, int, int, Any]
 """A partial aggregate: the window start (0 without windows), the key, the number of records, their newest

@@ -44,7 +44,9 @@ class Operator:
         return False
 
     def flush(self) -> None:
-        """Move all buffered state to the store and all buffered output to the context, before a commit."""
+        """Prepare for a commit: move buffered state to the state store, and buffered output to the task's
+        `Context`.
+        """
 
     def finish(self) -> None:
         """Emit all results that are waiting for event time to advance, because the input has ended."""
@@ -77,14 +79,18 @@ class Operator:
 
     def fail(self, batch: Columns, index: int, error: Exception) -> None:
         if isinstance(error, UnstorableValueError) and self.context.environment.options.errors != "stop":
-            error = ValueError(error.message)  # Any other StateError stops the application.
+            # A StateError stops the application, but a record with an unstorable value can be skipped.
+            error = ValueError(error.message)
         self.context.fail(self.step.label, batch, index, error)
 
     def apply(
         self, function: Callable[..., Any], batch: Columns, *columns: Sequence[Any]
     ) -> tuple[Columns, list[Any]]:
-        """Call a function for each record. Return the records for which it succeeded, and its results. The
-        other records go to the error policy."""
+        """Call `function` for each record of `batch`, with one argument from each of `columns`.
+
+        Return a batch of the records for which it succeeded, and their results. The other records are handled
+        by the application's error policy.
+        """
         return self.without_failed(batch, *map_column(function, *columns))
 
     def without_failed(
@@ -100,8 +106,12 @@ class Operator:
     def encode_keys(
         self, batch: Columns, side: int = 0, *, required: bool = True
     ) -> tuple[Columns, list[Any]]:
-        """Return the records that have a valid key, and their encoded keys. The others go to the error
-        policy."""
+        """Serialize a batch's keys. Return a batch of the records whose key is valid, and their serialized
+        keys.
+
+        The other records are handled by the application's error policy. A missing key is valid only with
+        `required=False`.
+        """
         codec = self.step.inputs[side].key if side else self.step.key
         keys, errors = map_column(codec.encode, batch.keys)
         for index, error in errors.items():
@@ -122,12 +132,12 @@ class Operator:
         return self.without_failed(batch, keys, errors)
 
     def encode_records(self, batch: Columns, side: int = 0) -> tuple[Columns, list[bytes]]:
-        """Serialize a batch from the step's input number `side`. Return the batch with byte values, and the
-        keys.
+        """Serialize a batch from the step's input number `side`. Return the batch with its values serialized,
+        and the serialized keys.
         """
         source = self.step.inputs[side]
         if source.role in (Role.SOURCE, Role.TABLE) and batch.origin is not None:
-            # The original bytes let a later version of the program read more fields.
+            # Keep the producer's bytes, so that a later version of the program can decode more fields.
             values = [batch.origin.values[batch.row(index)] for index in range(len(batch))]
         else:
             batch, values = self.apply(skipping_none(source.value.encode_state), batch, batch.values)

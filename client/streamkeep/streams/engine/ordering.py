@@ -26,8 +26,8 @@ _watermark = itemgetter(3)
 
 
 class InOrder(StatefulOperator):
-    """Buffers each record until all inputs have caught up with it in event time, and emits them in watermark
-    order.
+    """Buffers each record until all upstream partitions have caught up with it in event time, and emits the
+    records in watermark order.
     """
 
     # The state store holds the buffered records in sorted chunks, which are numbered consecutively.

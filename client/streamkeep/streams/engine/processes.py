@@ -43,9 +43,10 @@ class Stored(Struct, Generic[S], omit_defaults=True):
     state: S
     wake: int | None
     after_end: bool = False
-    """Whether this timer was set by another timer that fired at the end of the input.
+    """Whether the instance's timer was set by a timer callback that ran at the end of the input.
 
-    Such a timer is not fired early, so that a repeating timer cannot keep a run from ending.
+    The next end of input does not fire such a timer, so that a repeating timer cannot keep
+    `App.run(until="end")` from returning.
     """
     active: int | None = None
     """The event time of the key's latest record, or None if the step has no `expire_after`."""
@@ -98,8 +99,8 @@ class ProcessOperator(StatefulOperator):
 
     def finish(self) -> None:
         """Fire the pending timers at the end of the input."""
-        # Timers set meanwhile do not fire, or a repeating timer would keep the run from ending. Later calls,
-        # even in another process, skip them too, until event time advances or their key gets a record.
+        # Timers that the callbacks set do not fire, or a repeating timer would never end. Later calls, even
+        # in another process, skip them too, until event time reaches them or their key gets a record.
         due = []
         for time, key in list(self._timers.pop_due(END_OF_TIME)):
             if key in self._after_end:
@@ -191,7 +192,7 @@ class ProcessOperator(StatefulOperator):
         """Fire a key's timers that are due at the event time `watermark`, and delete its state if it has
         expired.
 
-        With `checked`, a timer callback that fails is undone.
+        With `checked`, a timer callback that leaves the key's state unserializable is undone.
         """
         deadline = self._expiry.deadline(key)
         while (due := self._instance(key).wake_ms) is not None and due <= min(watermark, deadline):

@@ -14,8 +14,9 @@ T = TypeVar("T")
 
 
 class Queries(ABC):
-    """Looks up committed state in this process's tasks. It tries every task, because producers may use any
-    partitioner, so a key's partition is unknown."""
+    """Looks up committed state in this process's tasks. Every task is searched, because producers may use any
+    partitioner, which leaves the key's partition unknown.
+    """
 
     global_tables: Mapping[str, Backend]
 
@@ -31,7 +32,9 @@ class Queries(ABC):
         return self.query(topic, find)
 
     def windows(self, topic: str, key: bytes, start: int, end: int) -> list[Window[Any]]:
-        """Return the retained windows of a key that overlap a range of time."""
+        """Return the stored window results of a key that overlap the time range from `start` to `end`.
+        `topic` is the changelog of the `retain` step that stores them.
+        """
 
         def find(tasks: Collection[Task]) -> list[Window[Any]] | None:
             stores = (task.retained[topic] for task in tasks if topic in task.retained)

@@ -24,15 +24,17 @@ Fail = Callable[[Columns, int, Exception], None]
 _PLAIN = (int, float, str, bool, list, dict)
 
 _REJECTED_INFINITIES = {"least": (-inf,), "most": (inf,)}
-"""The infinity that each of the minimum (`least`) and maximum (`most`) aggregates rejects as input.
+"""The infinite input that each of `least` and `most` rejects, because it would become the result.
 
 The opposite infinity is allowed, because any finite value replaces it.
 """
 
 
 class Reducer(ABC):
-    """Adds records to an aggregate's state. `traits` are labels that describe the state's structure. They are
-    compared with those of the previous run at startup, to detect an incompatible change to the program.
+    """Adds records to the state of a `count`, `agg` or `fold`.
+
+    `traits` are labels that describe the structure of that state. At startup they are compared with the
+    stored labels, to detect an incompatible change to the program.
     """
 
     action: str
@@ -60,7 +62,9 @@ class Reducer(ABC):
         return state
 
     def reporting_deletes(self, _on_delete: Callable[[], None], /) -> Reducer:
-        """Return an equivalent reducer that calls `on_delete` whenever a record deletes the state."""
+        """Return an equivalent reducer that calls the given function whenever a record deletes the state,
+        which happens when a fold's `add` function returns None.
+        """
         return self
 
 

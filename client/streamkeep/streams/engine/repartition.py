@@ -30,7 +30,7 @@ _HASHES = KeyHashes()
 
 @dataclass(frozen=True, slots=True)
 class Repartition:
-    """The configuration of both ends of a repartition topic."""
+    """The configuration that the writer and the reader of a repartition topic share."""
 
     sends_watermarks: bool
     """Whether watermarks are sent, because a step downstream of the topic depends on event time."""
@@ -108,7 +108,7 @@ class CombiningSender(Sender):
         """The input batches since the last commit, with their encoded keys and the indexes of late or failed
         records.
         """
-        # They are sent instead of a pre-aggregated result if that result would have to delete a key's state.
+        # If one of a key's records deletes its state, its records are sent instead of a partial aggregate.
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)

@@ -105,7 +105,7 @@ class Sink(Operator):
         batch, values = self.apply(skipping_none(self.step.value.encode), batch, batch.values)
         if not values:
             return
-        # A window that is closed early ends in the future, and brokers refuse such timestamps.
+        # A window that the end of the input closes may end in the future. Brokers refuse such timestamps.
         times, now_ms = batch.times, self.context.environment.now_ms()
         if max(times) > self.context.environment.latest_time():
             times = [min(time, now_ms) for time in times]

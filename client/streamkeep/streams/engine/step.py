@@ -32,9 +32,9 @@ class Role(Enum):
     RETAIN = auto()
     """A step that stores window results so that they can be queried."""
     SEND = auto()
-    """Writes a repartition topic."""
+    """A step that writes a repartition topic."""
     RECEIVE = auto()
-    """Reads a repartition topic."""
+    """A step that reads a repartition topic."""
 
 
 TIMED = frozenset({Role.WINDOW, Role.PROCESS, Role.ORDER, Role.LOOKUP, Role.STREAM_JOIN, Role.RETAIN})
@@ -65,7 +65,7 @@ class Step:
     traits: tuple[str, ...] = ()
     """Descriptions of the step's stored state, such as "grace 5s".
 
-    A later version of the program can reuse the state only if these are unchanged.
+    A later version of the program can reuse the state only if it still has all of these. It may add others.
     """
     is_table: bool = False
 

@@ -49,7 +49,7 @@ class OffsetMetadata(msgspec.Struct, omit_defaults=True):
     silent_ms: int = 0
     steps: dict[str, int] = msgspec.field(default_factory=dict)
     watermark_dated: int | None = None
-    """Rows stored by a stream-table join may have inexact timestamps up to this time."""
+    """The time up to which the table rows that a stream-table join has stored may have inexact timestamps."""
     # Older releases stored the watermark as a row's timestamp, and did not write this field. It is also None
     # if the task has no such join.
 
@@ -128,8 +128,11 @@ class Task:
         self._has_results = False
 
     def step(self) -> bool:
-        """Process one queued batch: the earliest in event time among the task's inputs. Return False, without
-        processing, if no batch is queued or if an input has unfetched records that might be earlier.
+        """Process the next queued records, choosing the input partition by event time, and return True. The
+        table side of a stream-table join is read first.
+
+        Return False, without processing, if nothing is queued or if an input has unfetched records that might
+        be earlier.
         """
         ready = [each for each in self.inputs if each.queue]
         if not ready or any(each.has_more and not each.queue for each in self.inputs):
@@ -153,7 +156,9 @@ class Task:
             self.operators[step].finish()
 
     def take_results(self) -> list[Write]:
-        """Return and clear the records produced for the user's topics since the last call."""
+        """Return and clear the records produced for output topics and the dead-letter topic since the last
+        call.
+        """
         results, self.context.results = self.context.results, []
         self._has_results |= bool(results)
         return results

@@ -15,8 +15,9 @@ _ROUNDS = 2
 
 
 class Watermark(NamedTuple):
-    """Reports that an input has reached the event time `time`. An `idle` input has had nothing to read, and
-    resends its watermark regularly."""
+    """A notification that an input has reached the event time `time`. `idle` means that the input has had no
+    records for a while. An idle input resends its watermark regularly.
+    """
 
     time: int
     idle: bool = False

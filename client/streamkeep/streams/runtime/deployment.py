@@ -154,7 +154,7 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
         if name not in existing
     ]
     for error in (await admin.create_topics(missing)).outcomes.failed.values():
-        if not isinstance(error, TopicExistsError):  # Processes start at the same time.
+        if not isinstance(error, TopicExistsError):  # Another process may have just created the topic.
             raise error
     if current != stored:
         await registry.record(current)
@@ -211,9 +211,11 @@ async def _written_topics(admin: Admin, layout: Layout) -> dict[str, dict[str, s
 async def _choose_key_bytes(
     client: Client, graph: Graph, partitions: Mapping[str, int], *, as_written: bool | None
 ) -> bool:
-    """Configure the key codecs, and return True if keys must stay unnormalized to match existing data.
+    """Decide whether Decimal and time keys are normalized, and configure the key codecs accordingly. Return
+    True if keys must stay unnormalized, to match the data of a release that did not normalize them.
 
-    `as_written` is the result that an earlier run recorded. If it is None, the changelogs' keys decide.
+    `as_written` is the decision that an earlier run recorded. If it is None, the keys in the changelog topics
+    decide.
     """
     codecs = [*(step.key for step in graph.steps), *graph.global_topics.values()]
     stored: dict[KeyVariants, list[bytes]] = {each.variants: [] for each in codecs if each.variants}

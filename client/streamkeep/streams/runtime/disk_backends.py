@@ -23,8 +23,9 @@ _ROW = b"r"
 
 
 class Checkpoint(msgspec.Struct):
-    """Records which changelog partition a local store copies, up to which offset, and when it was last
-    written."""
+    """The metadata of a local state store: the changelog partition that it was built from, the offset that it
+    has reached there, and the time of its last write.
+    """
 
     changelog: str
     topic_id: bytes

@@ -19,16 +19,16 @@ from streamkeep.topic_partition import TopicPartition
 
 _GROUP_POLL_S = 0.2
 _STALL_TIMEOUT_S = 3.0
-"""At the end of its input, a process stops waiting for the group once no offset has advanced for
-this long.
+"""How long a process that has read all its input waits for the group's committed offsets to advance, before
+it stops waiting for them to reach the end.
 """
 # Processes that started earlier stop at lower end offsets, so the group may never reach ours. Leaving too
 # early is safe: the remaining work just runs in fewer processes.
 
 
 class Ending:
-    """Decides when this process may stop in `App.run(until="end")`, which stops at the source
-    offsets `ends`.
+    """Decides when this process may stop in `App.run(until="end")`. The attribute `ends` holds the offsets at
+    which reading stops, which are the end offsets of the source partitions when the process started.
     """
 
     def __init__(self, client: Client, deployment: Deployment, stopping: Event) -> None:

@@ -20,8 +20,10 @@ QUERY_TIMEOUT_S = 30.0
 
 
 class Published(NamedTuple):
-    """The snapshot of a process's running tasks that state queries read. `pending` maps each changelog topic
-    whose state is not ready to the reason.
+    """A snapshot of a process's running tasks, which state queries read.
+
+    `pending` maps each changelog topic whose state is not ready to the reason. `loading` has the changelog
+    partitions of the tables that are being loaded for the first time.
     """
 
     tasks: Collection[Task]

@@ -45,7 +45,9 @@ async def restore(
 
 
 class TopicCopy:
-    """The latest value of each key of a topic, kept up to date. Any thread may read `rows`."""
+    """An in-memory copy of the latest value of each key of a topic, which is updated in the background. Any
+    thread may read `rows`.
+    """
 
     def __init__(self, client: Client, topic: str, key: Codec, *, owns_client: bool = False) -> None:
         self._latest = LatestRows(key.canonical)

@@ -18,7 +18,8 @@ from streamkeep.streams.engine.context import Write
 from streamkeep.streams.errors import StateError
 from streamkeep.topic_partition import TopicPartition
 
-# The active segment is never compacted, and each commit leaves a marker that stays as long as a tombstone.
+# Small segments and a short tombstone retention keep the topic small: the active segment is never compacted,
+# and each commit leaves a transaction marker that is retained for as long as a tombstone.
 SETTINGS = {"cleanup_policy": "compact", "segment_bytes": "1MiB", "delete_retention_ms": "60s"}
 
 
@@ -47,10 +48,10 @@ class OffsetCopies:
     async def fill(
         self, committed: Mapping[TopicPartition, CommittedOffset | None]
     ) -> dict[TopicPartition, CommittedOffset]:
-        """Return the group's committed offsets, replacing expired ones with their backups from
-        `<app>.offsets`.
+        """Return the offsets in `committed`, using the backup from `<app>.offsets` for each partition that
+        has none. A partition without a backup is left out.
 
-        This must be called before any new backup is written.
+        This must be called for a partition before a new backup of its offset is written.
         """
         for each in committed:
             topic = await self._client.metadata.topic(each.topic, timeout_s=self._client.request_timeout_s)

@@ -53,7 +53,11 @@ class Registry:
                 "application name"
             ) from error
         if about.version != VERSION:
-            raise TopologyError(f"application '{self._app}' was run by a newer release of Streamkeep")
+            raise TopologyError(
+                f"application '{self._app}' was run by a newer release of Streamkeep: its stored topology "
+                f"has format version {about.version}, and this release reads version {VERSION}; upgrade "
+                "Streamkeep in this process"
+            )
         return about
 
     async def record(self, about: About) -> None:
@@ -77,9 +81,10 @@ class Registry:
 
     async def reset(self, about: About, steps: Collection[str], *, validate_only: bool = False) -> list[str]:
         """Delete the state of the named steps, or all state and offsets if `steps` is empty. Return the
-        deleted topics.
+        deleted topics. With `validate_only`, only return the topics that would be deleted.
 
-        If a reset is interrupted, the application refuses to start until the reset is repeated.
+        Raises GroupNotEmptyError if the application is running. If a reset is interrupted, the application
+        refuses to start until the reset is repeated.
         """
         if members := await self.members():
             raise GroupNotEmptyError(

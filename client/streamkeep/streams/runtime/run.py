@@ -1,4 +1,6 @@
-"""The main loop of `App.run`: deploys the application, and rejoins its group after each recoverable error."""
+"""The main loop of `App.run`. It checks and creates the application's topics, runs its tasks, and rejoins its
+consumer group after each recoverable error.
+"""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ class Restored(NamedTuple):
 class Session:
     """One period of membership in the consumer group, during which a process restores and runs its tasks.
 
-    After any error, a new session starts from the last commit.
+    After a recoverable error, a new session starts from the last commit.
     """
 
     # State and offsets are committed in one transaction, even with the at-least-once guarantee. Otherwise a
@@ -122,8 +122,8 @@ class Session:
         return ready
 
     async def _restore(self, spec: TaskSpec) -> Restored:
-        # The order matters. Once the offsets are stable, the last owner's transaction is decided, and all
-        # its records are below the high watermarks. The last stable offset might still be before them.
+        # Fetch the committed offsets first, which waits for the previous owner's transaction to end. Its
+        # changelog records are then below the high watermarks, but maybe not below the last stable offsets.
         committed = await self.member.committed(spec.inputs)
         offsets = await self._copies.fill(committed)
         ends = await confirmed_ends(self.client, spec.changelogs)

@@ -14,7 +14,9 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.seams.disk import Disk, DiskLock
 
 TOMBSTONE_RETENTION_MS = 7 * 86_400_000
-"""How long changelogs keep tombstones. A store that is further behind may have missed deletions."""
+"""How long changelog topics keep tombstones. A local store that is further behind its changelog than this may
+have missed deletions.
+"""
 
 
 class StateDirectory:
@@ -33,8 +35,8 @@ class StateDirectory:
         """Open the local state store of a changelog partition, reusing an earlier run's files if they are
         still valid.
 
-        `cut_version` changes when a failover or failback truncates the changelog. Raises StateError for
-        damaged or foreign files.
+        `cut_version` is a number that changes when a mirroring failover or failback truncates the changelog.
+        Raises StateError if the files are damaged or belong to another changelog partition.
         """
         if self._options.store == "memory":
             return MemoryBackend()

@@ -31,14 +31,15 @@ _RESTORE_POLL_S = 0.005
 _MAX_RESEND_INTERVAL_MS = 500
 _MAX_POSTPONEMENT_S = 1.0
 _WORK_PER_COMMIT = 9
-"""During a backlog, the next commit is postponed by up to this many times the duration of the last one.
+"""While records are waiting to be processed, the next commit is postponed by up to this many times the
+duration of the last one.
 
-Commits then take about a tenth of the time.
+Commits then take about a tenth of the total time.
 """
 
 
 def on_loop(work: Callable[P, Coroutine[Any, Any, T]], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Run a coroutine on the SDK's loop and wait for it."""
+    """Run a coroutine function on the SDK's background event loop, and wait for its result."""
     return PORTAL.call(partial(work, *args, **kwargs))
 
 
@@ -53,8 +54,9 @@ class RestoreFailed(BaseException):
 
 
 class Worker:
-    """Feeds, runs and commits the tasks of one process. `ends` are the offsets at which to stop reading the
-    source partitions, or None to run indefinitely."""
+    """Polls records for the tasks of one process, runs the tasks and commits their results. `ends` are the
+    offsets at which to stop reading the source partitions, or None to run indefinitely.
+    """
 
     def __init__(self, session: Session, ends: Mapping[TopicPartition, int] | None, state: LiveState) -> None:
         self.session = session

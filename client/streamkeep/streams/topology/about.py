@@ -1,5 +1,6 @@
-"""The description of its topology that an application stores in `<app>.about`, and the checks that a new
-version of the program is compatible with it."""
+"""The description of an application's topology that is stored in the topic `<app>.about`, and the checks that
+a new version of the program is compatible with that description.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +26,9 @@ class InternalTopic(Struct):
     step: str
     traits: list[str]
     copies: list[str]
-    """For a join's changelog: the changelog topics of the tables whose rows the join has copied."""
+    """If this topic is the changelog of a join, the changelog topics of the joined tables. The join keeps its
+    own copy of their rows.
+    """
     fields: list[str] | None = None
     """The dotted paths of all fields in the step's state, at any depth.
 
@@ -154,6 +157,7 @@ def _traits(step: Step) -> list[str]:
     traits.append("keys from key_by" if is_rekeyed else "the keys of its source")
     if step.key.fields:
         traits.append(f"key fields {', '.join(step.key.fields)}")
-    if step.role not in (Role.AGGREGATE, Role.WINDOW, Role.PROCESS):  # The others store their input.
+    # Apart from these three kinds, steps store their input values, so the values' format must not change.
+    if step.role not in (Role.AGGREGATE, Role.WINDOW, Role.PROCESS):
         traits.append(f"values as {' and '.join(each.value.name for each in step.inputs)}")
     return traits

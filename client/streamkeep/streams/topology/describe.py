@@ -11,8 +11,9 @@ _WRITING = (Role.SINK, Role.SEND)
 
 
 def as_text(graph: Graph, partitions: Mapping[str, int]) -> str:
-    """Render the graph as one text tree for each topic that is read. `partitions` has the known partition
-    counts."""
+    """Render the topology as one text tree for each topic that it reads. `partitions` maps topics to their
+    partition counts, where known.
+    """
     shown: set[Step] = set()
 
     def below(parent: Step, indent: str) -> Iterator[str]:

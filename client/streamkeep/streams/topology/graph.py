@@ -34,8 +34,11 @@ class Graph:
         return {step.topic for step in self.steps if step.role is Role.SINK}
 
     def add(self, step: Step) -> Step:
-        """Add a step, and name its changelog topic if it is stateful. Raises TopologyError if its name is
-        taken."""
+        """Add a step and return it, with its changelog topic set if it is stateful.
+
+        Raises TopologyError if another stateful step has the same name, if the step reads a topic that is
+        already read, or if one of its inputs belongs to another application.
+        """
         if any(each not in self.steps for each in step.inputs):
             raise TopologyError(f"step '{step.label}' has an input from another App", advice="Use one App.")
         if step.role is Role.SOURCE and any(

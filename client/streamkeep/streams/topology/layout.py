@@ -13,8 +13,12 @@ from streamkeep.streams.topology.graph import Graph
 
 
 class Layout:
-    """Computes the partition counts and the tasks of a topology. `existing` has the partition counts of the
-    topics that exist. Raises TopologyError if a source is missing or the counts conflict."""
+    """Computes the partition counts and the tasks of a topology.
+
+    `existing` has the partition counts of the topics that already exist. Raises TopologyError if a source
+    topic is missing, if joined topics have different partition counts, or if a changelog's count differs from
+    that of its step's input.
+    """
 
     def __init__(self, graph: Graph, existing: Mapping[str, int]) -> None:
         self.graph = graph
@@ -37,8 +41,8 @@ class Layout:
         self.tasks = [spec for topics in self.tied for spec in self._tasks(topics)]
 
     def finishing_order(self) -> list[Step]:
-        """Return the steps that hold results until event time advances, such as windows. Upstream steps come
-        first, because that is the order in which they must emit those results at the end of the input.
+        """Return the steps that hold back results until event time advances, such as windows, with upstream
+        steps first. At the end of the input, they must emit their remaining results in this order.
         """
         return [step for step in self.in_flow_order() if step.role in TIMED]
 
@@ -52,7 +56,7 @@ class Layout:
                 feeding[step] += [
                     each for each in steps if each.role is Role.SINK and each.topic == step.topic
                 ]
-        with suppress(CycleError):  # A loop has no such order, and keeps the order of declaration.
+        with suppress(CycleError):  # A topology with a cycle keeps the order of declaration.
             steps = list(TopologicalSorter(feeding).static_order())
         return steps
 

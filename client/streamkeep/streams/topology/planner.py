@@ -46,8 +46,8 @@ class _Planner:
         if step.role is Role.AGGREGATE and step in self._looked_up:
             inputs, config = (self._ordered(step, inputs[0]),), replace(config, emits_every_update=True)
         elif step.expires:
-            # Whether a key has expired depends on the order of its records. The repartition topic keeps its
-            # name, so that an expiry can be added to a step that has state.
+            # Whether a key has expired depends on the order of its records, so they are sorted first. The
+            # repartition topic is named as without sorting, so that `expire_after` can be added later.
             inputs = (self._ordered(step, self._keyed(step, inputs[0], step.name)),)
         elif step.role is Role.WINDOW and config.window.kind == "session":
             inputs = (self._ordered(step, inputs[0]),)

@@ -25,7 +25,7 @@ class Expiry:
         return len(self._active)
 
     def active(self, key: bytes) -> int | None:
-        """Return the time of the key's latest record."""
+        """Return the event time of the key's latest record, or None if the key is not tracked."""
         return self._active.get(key)
 
     def deadline(self, key: bytes) -> int:

@@ -17,8 +17,8 @@ Version: TypeAlias = tuple[int, bytes | None]
 was deleted or filtered out."""
 
 RESERVED = b"\xff\x00streamkeep\x00\xff"
-"""The prefix of the state store keys that hold internal data, which sets them apart from the keys
-of records.
+"""The prefix that distinguishes a state store's internal entries from those that are stored under a record's
+key.
 """
 
 _REJECTED = RESERVED + b"\x00"

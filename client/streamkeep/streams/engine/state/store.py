@@ -12,7 +12,7 @@ from streamkeep.streams.codecs import Codec
 from streamkeep.streams.errors import StateError
 
 Changes = Mapping[bytes, bytes | None]
-"""New values by key. None deletes the key."""
+"""Changes to a state store: the new serialized value of each key, or None to delete the key."""
 
 TIME_BYTES = 8
 _TIME_BIAS = 2**63
@@ -94,8 +94,11 @@ class CanonicalKeyBackend:
 
 
 class Store:
-    """A cache of decoded state over a backend. Between two commits, each key's value is decoded at most once
-    and encoded at most once. None means that the key is absent."""
+    """A cache of decoded state values in front of a `Backend`, which also holds the uncommitted changes.
+
+    Between two commits, `get` decodes each key's value at most once, and each changed value is encoded once.
+    A value of None means that the key is absent.
+    """
 
     def __init__(self, step: str, backend: Backend, codec: Codec) -> None:
         self.backend = backend

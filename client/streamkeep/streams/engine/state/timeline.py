@@ -10,8 +10,9 @@ from streamkeep.streams.engine.state.timers import Timers
 
 
 class Timeline:
-    """Holds entries by key and time. The entries live in a store, and an in-memory index allows range
-    searches."""
+    """Holds entries by key and time. The entries are kept in a state store, and an in-memory index finds
+    those of a key within a time range.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -1,4 +1,6 @@
-"""Keeps the results of windows for queries by key and time."""
+"""The operator that implements `WindowResults.retain`, which stores window results for queries by key and
+time.
+"""
 
 from __future__ import annotations
 
@@ -58,8 +60,9 @@ class RetainedWindows(StatefulOperator):
                 del self._committed_ends[key]
 
     def overlapping(self, key: bytes, start: int, end: int) -> Iterator[Window[Any]]:
-        """Yield a key's committed windows that overlap a time range, in order. It must not run during a
-        commit."""
+        """Yield a key's committed windows that overlap a time range, oldest first. This must not be called
+        while a commit is being applied to the store.
+        """
         ends = self._committed_ends.get(key, [])
         for each in ends[bisect_right(ends, start) :]:
             window = self.store.committed(timed_key(each, key))

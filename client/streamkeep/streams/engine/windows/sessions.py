@@ -72,7 +72,8 @@ class SessionWindows(WindowOperator):
             (touched if each[0] < end and start < each[1] else others).append(each)
         starts, ends, states = zip(*sorted([*touched, (start, end, state)], key=itemgetter(0)), strict=True)
         merged = reduce(self.reducer.merge, [each for each in states if each is not None] or [None])
-        if state is None and merged is not None:  # Whether `add` deletes may depend on the real state.
+        # The record deleted an empty state. Add it to the session's real state, where the result may differ.
+        if state is None and merged is not None:
             merged = self.reducer.add(merged, batch, [index], self.fail)
         session = None if merged is None else (starts[0], max(ends), merged)
         self._put(key, sorted([*others, session], key=itemgetter(0)) if session else others)
