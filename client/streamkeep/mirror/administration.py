@@ -52,7 +52,12 @@ async def describe_link(admin: Admin, client: Client, name: str) -> MirrorStatus
 async def delete_link(
     admin: Admin, client: Client, name: str, *, delete_topics: bool, validate_only: bool
 ) -> list[str]:
-    """Delete a stopped link's state and, with `delete_topics`, its mirrors. Returns the mirrors' names."""
+    """Delete a stopped link's state and, with `delete_topics`, its read-only mirror topics. Returns the names
+    of those topics.
+
+    Raises GroupNotEmptyError if the link is running, and InvalidRequestError if it has read-only mirrors and
+    `delete_topics` is false.
+    """
     status = await describe_link(admin, client, name)
     if status.processes:
         raise GroupNotEmptyError(

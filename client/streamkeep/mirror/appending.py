@@ -16,7 +16,8 @@ from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.mirroring_pb2 import MirrorAppendRequest, MirrorAppendResponse, MirrorResult
 
 MAX_SKIP = 2**32
-"""The most offsets that one request to the mirror's leader may skip."""
+"""The most offsets by which one request may advance a mirror partition's log end without appending records.
+"""
 
 _Stream = SharedStream[MirrorAppendRequest, MirrorAppendResponse]
 
@@ -91,7 +92,8 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
         """The log end offset that the partition will have once everything sent so far is stored."""
         self.stored = MirrorResult()
         """The leader's latest response, which has the partition's offsets and leader epoch."""
-        self._unanswered: deque[Callable[[], None] | None] = deque([None])  # The start has a result too.
+        # The first entry stands for the request that opens the partition, which also gets a response.
+        self._unanswered: deque[Callable[[], None] | None] = deque([None])
 
     @property
     def is_idle(self) -> bool:
@@ -121,7 +123,8 @@ class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
         on_stored: Callable[[], None],
     ) -> None:
         """Send the partition's leader the mirroring lag and two limits. The leader may delete records below
-        `log_start_offset`, and compact records below `compaction_limit`.
+        `log_start_offset`, and compact records below `compaction_limit`. `on_stored` is called when it has
+        responded.
         """
         self._push(
             on_stored, log_start_offset=log_start_offset, compaction_limit=compaction_limit, lag_ms=lag_ms

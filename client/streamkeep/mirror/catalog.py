@@ -1,4 +1,4 @@
-"""Keeps the descriptions of a cluster's topics, and fetches them again only when its metadata has changed."""
+"""Fetches and caches the descriptions of a cluster's topics for a mirror link."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ class Topics(NamedTuple):
 
 
 class Catalog:
-    """Caches the descriptions of the topics for which `selects` is true."""
+    """Caches the descriptions of the topics for which the function `selects` is true. They are fetched again
+    when the cluster's metadata has changed, or after MAX_AGE_S.
+    """
 
     def __init__(self, client: Client, selects: Callable[[TopicListing], bool]) -> None:
         self._client = client

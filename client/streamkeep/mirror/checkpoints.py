@@ -1,4 +1,5 @@
-"""Pure functions over a mirror partition's checkpoint, the state from which a link resumes copying.
+"""Functions that read and update a mirror partition's checkpoint, the saved progress from which a link
+resumes copying. This module performs no I/O.
 
 A checkpoint (MirrorCheckpoint in mirror_state.proto) records where each of the source's leader epochs begins,
 because the copied batches carry the destination's epochs instead. It also records any pending truncation
@@ -95,11 +96,12 @@ def with_error(checkpoint: MirrorCheckpoint, error: str) -> MirrorCheckpoint:
 def before_append(
     checkpoint: MirrorCheckpoint, chunk: Chunk, end_offset: int, *, compacted_end: int, start: CopyStart
 ) -> MirrorCheckpoint:
-    """Return the copy progress to save before appending `chunk` to a mirror that ends at `end_offset`.
-    Returns `checkpoint` itself if there is nothing new to save.
+    """Return the checkpoint to save before appending `chunk` to a mirror that ends at `end_offset`. Returns
+    `checkpoint` itself if there is nothing new to save.
 
-    `compacted_end` is how far the source is compacted, and must be read after the fetch. `start` describes
-    the source partition before the fetch.
+    `compacted_end` is the offset up to which the source is compacted, and must be read after the fetch.
+    `start` has the time, and the source partition's leader epoch and compaction progress, from before the
+    fetch.
     """
     epochs = []
     if chunk.base_offset > end_offset:
@@ -159,7 +161,9 @@ def with_cut(checkpoint: MirrorCheckpoint, cut: MirrorCut) -> MirrorCheckpoint:
 
 
 def is_applied(cut: MirrorCut, mirror: MirrorRecord) -> bool:
-    """Return whether the planned truncation `cut` has been carried out."""
+    """Return whether the planned truncation `cut` has been carried out, according to the topic's metadata in
+    `mirror`.
+    """
     # Truncating raises the leader epoch, so look for a truncation with a later epoch than the plan's.
     return any(
         each.partition == cut.partition and each.leader_epoch > cut.leader_epoch for each in mirror.cuts

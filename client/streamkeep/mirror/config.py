@@ -1,4 +1,6 @@
-"""The link file: which topics and groups a mirror link copies, and between which two clusters."""
+"""Parses and validates a link file: the TOML file that says which topics and groups a mirror link copies, and
+between which two clusters.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,7 @@ _SECURITY_KEYS = ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)
 
 
 class LinkFileError(ValueError):
-    """A link file or a link's settings are invalid. The message names the setting."""
+    """Raised when a link file or a mirror link's settings are invalid. The message names the setting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +86,8 @@ class Endpoint:
 
 
 FindContext = Callable[[str], tuple[str, Mapping[str, str]]]
-"""Returns the bootstrap addresses and the TLS and credential options of a streamctl context, given its name.
+"""A function that takes the name of a streamctl context (a saved cluster), and returns its bootstrap
+addresses and its TLS and credential options.
 """
 
 
@@ -175,7 +178,9 @@ def check_link_name(name: object) -> None:
 
 
 def _matches(name: str, patterns: Collection[str]) -> bool:
-    """Return whether a pattern matches the whole name. Only `*` is special."""
+    """Return whether any of the patterns matches the whole name. `*` is the only wildcard, and it never
+    matches the temporary topics and groups of a drill.
+    """
     if name.startswith(DRILL_PREFIX):
         return name in patterns
     return any(fnmatchcase(name, each.replace("[", "[[]").replace("?", "[?]")) for each in patterns)
@@ -217,7 +222,7 @@ def _check_keys(table: Mapping[str, object], known: Collection[str], fallback: s
 
 
 def _endpoint_of(given: object, find_context: FindContext | None) -> Endpoint:
-    """Parse a mirror file's `source` or `destination`: the name of a cluster saved in streamctl, a host:port
+    """Parse a link file's `source` or `destination`: the name of a cluster saved in streamctl, a host:port
     address, or a TOML table of connection settings.
     """
     if isinstance(given, str):
@@ -272,7 +277,9 @@ def _with_context(
 
 
 def _kafka_properties(table: object, prefix: str = "") -> dict[str, str]:
-    """Return librdkafka properties by name. TOML reads an unquoted dotted name as nested tables."""
+    """Return the librdkafka properties in a link file's `kafka` table, by name. Nested tables are flattened,
+    because TOML reads an unquoted name such as security.protocol as a nested table.
+    """
     if not isinstance(table, dict):
         raise LinkFileError("`kafka` must be a table of librdkafka properties")
     properties: dict[str, str] = {}

@@ -1,8 +1,8 @@
 """Copies one partition from the source cluster to its mirror in the destination cluster.
 
 Copying resumes at the mirror's log end offset, and starts over from there after any failure. Progress is
-saved in a checkpoint, which is committed with a consumer group offset before the log is changed. A process
-that no longer owns the partition cannot commit, which fences it.
+saved in a checkpoint, which is committed as the metadata of a consumer group offset before the log is
+changed. A process that no longer owns the partition cannot commit, which fences it.
 """
 
 from __future__ import annotations
@@ -38,10 +38,12 @@ from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, TOPIC_MI
 from streamkeep_proto.v1.mirror_state_pb2 import CopyStart, MirrorCheckpoint, SourceEpoch, StoredPoint
 
 STOPPED_AFTER_S = 5.0
-"""A partition that has failed for this long is reported as stopped. It is still retried."""
+"""How long copying a partition may keep failing before the link's status reports it as stopped. Copying is
+still retried after that.
+"""
 
 REPORT_S = 1.0
-"""How often the mirror's leader is told the link's lag."""
+"""How often the leader of a mirror partition is sent the link's current lag."""
 
 COMMIT_S = 5.0
 """How often the link commits a partition's offset while it is copying, so that the link's consumer group does
@@ -58,7 +60,9 @@ _RETRY = RetryPolicy(first_wait_ms=50, max_wait_ms=1_000)
 _logger = get_logger(__name__)
 
 Commit = Callable[[CommittedOffset], Awaitable[None]]
-"""Commits a partition's offset in the link's group. Raises unless this process still owns the partition."""
+"""A function that commits a partition's offset in the link's consumer group. It raises an error if this
+process no longer owns the partition.
+"""
 
 
 class _CutAnnounced(Exception):  # noqa: N818 - this is control flow, not an error
@@ -207,12 +211,12 @@ class _Attempt:
         stored = self._destination.state.point_of(self._mirror)
         point = point_of_partition(stored, self._mirror, self._topic_partition.partition)
         if point is None or not 0 < point.end_offset <= self._appender.end_offset:
-            await self._save_and_cut(0, "the link has no record of its source epochs")
+            await self._save_and_cut(0, "the link has no saved leader epochs of the source")
         else:
             epoch = SourceEpoch(epoch=point.last_epoch, start_offset=point.end_offset - 1)
             self._checkpoint = checkpoints.with_epochs(self._checkpoint, [epoch])
             if point.end_offset < self._appender.end_offset:
-                await self._save_and_cut(point.end_offset, "the link's record of its source epochs expired")
+                await self._save_and_cut(point.end_offset, "the source's saved leader epochs have expired")
             await self._commit(self._checkpoint)
 
     async def _check_for_divergence(self) -> None:
@@ -222,7 +226,7 @@ class _Attempt:
             if (offset := checkpoints.common_end(self._checkpoint, end, source_epoch, source_end)) < end:
                 await self._save_and_cut(offset, "the source has lost these records")
 
-    # --- cuts ---
+    # --- truncation ---
 
     async def _save_and_cut(self, offset: int, reason: str) -> None:
         topic, number = self._topic_partition
@@ -232,7 +236,7 @@ class _Attempt:
         label = f"{self._mirror.topic_id.hex()}-{checkpoint.seed_version}-{checkpoint.cuts}-{offset}-{end}"
         saved = await save_tail(self._destination.client, topic, number, max(offset, start), end, label=label)
         _logger.warning(
-            "cutting %s from offset %d back to %d, because %s; %d records were saved in %s.diverged",
+            "truncating %s from offset %d back to %d, because %s; %d records were saved in %s.diverged",
             *(self._topic_partition, end, offset, reason, saved, topic),
         )
         if offset <= start or offset < checkpoint.compacted_end:
@@ -272,7 +276,9 @@ class _Attempt:
     # --- copying ---
 
     async def _copy_from(self, offset: int) -> None:
-        """Fetch from `offset`, which is the mirror's end or the source's log start, and append."""
+        """Fetch batches from the source, starting at `offset`, and append them to the mirror until an error
+        occurs. `offset` is the mirror's log end or the source's log start.
+        """
         is_first_copy = not checkpoints.has_records(self._checkpoint)
         self._copy_start = CopyStart(time_ms=self._clock.now_ms())
         if is_first_copy and COMPACT in self._setting("cleanup_policy"):

@@ -35,7 +35,9 @@ class Destination:
         patterns.
         """
         self.mirrors: dict[str, TopicInfo] = {}
-        """The selected topics to which the link may append."""
+        """The topics into which the link may copy: its own read-only mirrors that still match its topic
+        patterns.
+        """
         self.on_refresh: Callable[[], None] = lambda: None
         self._config = config
         self._catalog = Catalog(
@@ -63,7 +65,7 @@ class Destination:
         self.on_refresh()
 
     async def aclose(self) -> None:
-        """End all streams. The client stays open."""
+        """Close the append streams and stop reading the link's state topic. The client stays open."""
         try:
             await self.appends.aclose()
         finally:

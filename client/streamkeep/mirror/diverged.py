@@ -73,8 +73,9 @@ def decode_frame(frame: bytes) -> RecordColumns:
 
 
 class LogReader:
-    """Reads ranges of a cluster's partitions as they are stored. Concurrent reads share connections and a
-    memory budget. Close it with `aclose`."""
+    """Reads offset ranges of a cluster's partitions as raw batches, including aborted records and transaction
+    markers. Concurrent reads share connections and a memory budget. Close it with `aclose`.
+    """
 
     def __init__(self, client: Client) -> None:
         self.client = client
@@ -83,8 +84,8 @@ class LogReader:
     async def frames(
         self, partition: TopicPartition, start_offset: int, end_offset: int
     ) -> AsyncGenerator[tuple[FrameHeader, bytes], None]:
-        """Yield the header and bytes of each batch that has an offset from `start_offset` to `end_offset` -
-        1.
+        """Yield the header and bytes of each batch that overlaps the offsets from `start_offset` up to but
+        not including `end_offset`.
 
         Raises a retriable error if the partition's leader changes, and OffsetOutOfRangeError if the log no
         longer has the range.
@@ -131,7 +132,8 @@ class _Open(NamedTuple):
 
 
 class Tail:
-    """Finds the committed records that are lost if a partition is truncated at `offset`. Pure.
+    """Finds the committed records that are lost if a partition is truncated at `offset`. It does no I/O
+    itself.
 
     Pass the partition's batches to `add` in order, from `offset` or earlier to the log end. If
     `lacks_beginning` is then true, a transaction may have begun before the first batch, and the search must

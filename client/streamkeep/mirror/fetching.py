@@ -109,7 +109,9 @@ class FrameFetcher:
 
 
 class FrameReader(Subscription[FetchRequest, FetchResponse]):
-    """Buffers the batches fetched from one partition, in runs called chunks. Close it after use."""
+    """Buffers the batches fetched from one partition, grouping consecutive ones into `Chunk` objects. Close
+    it after use.
+    """
 
     def __init__(
         self, fetcher: FrameFetcher, topic_partition: TopicPartition, offset: int, wake: Callable[[], None]
@@ -155,7 +157,9 @@ class FrameReader(Subscription[FetchRequest, FetchResponse]):
             self._fetcher.hold(-self._held_bytes)
 
     def receive(self, fetched: FetchedPartition) -> None:
-        """Verify and buffer the frames of a response. Raises the response's error, if it has one."""
+        """Verify and buffer the batches in this partition's part of a fetch response. Raises the partition's
+        error, if it has one.
+        """
         if fetched.error.code:
             raise from_proto(fetched.error)
         if fetched.data.batches and self.credit_bytes <= 0:

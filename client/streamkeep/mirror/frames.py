@@ -1,5 +1,5 @@
 """Verifies the frames (batches in their on-disk form) that a mirror link receives from its source, and groups
-consecutive ones into chunks. Pure.
+consecutive ones into chunks. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from streamkeep_common.records.frame import COMPACTED, TOMBSTONES_DROPPED, pack_
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 CHUNK_BYTES = MIB
-"""A chunk takes no further frame once it has this size, so every chunk fits into one message."""
+"""The size at which no more batches are added to a chunk, so that every chunk fits into one append request.
+"""
 
 
 class Chunk(NamedTuple):
@@ -35,7 +36,9 @@ class Chunk(NamedTuple):
     """Whether compaction in the source has removed tombstones or transaction markers from these batches."""
 
     def starting_at(self, offset: int) -> Chunk:
-        """Return the chunk without the records before `offset`, which must lie within its first frame."""
+        """Return the chunk without the records before `offset`, which must lie within its first batch. Raises
+        CorruptDataError if that batch is transactional, because such a batch cannot be split.
+        """
         header = unpack_header(self.frames)
         if header.attributes & TRANSACTIONAL:
             raise CorruptDataError(

@@ -1,9 +1,9 @@
-"""The work of the one process that leads a mirror link.
+"""The jobs of a mirror link's leader, which is one of the link's processes.
 
 The leader takes restore points (consistent snapshots of the source's end offsets and group offsets), and
-stores each once the mirrors have reached it. It also makes the destination's topics, group offsets and ACLs
-follow the source, and reports the link's status. A failure in one of these jobs is put into the status, and
-the job is tried again in its next round.
+stores each once the mirrors have reached it. It also keeps the destination's topics, group offsets and ACLs
+in line with the source, and reports the link's status. If one of these periodic jobs fails, the error appears
+in the status and the job is retried.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ class Leader:
         self._has_stored = AutoResetEvent()
 
     async def run(self) -> None:
-        """Lead the link until cancelled. Raises if the link's state cannot be written, or if the source is
-        not the cluster that the link copied before.
+        """Lead the link until cancelled. Raises an error if the link's state cannot be written, and
+        ClusterMismatchError if the source is not the cluster that the link copied before.
         """
         await self._destination.refresh()
         jobs = [self._follow_source(), self._store_points(), self._follow_groups(), self._watch_old_source()]
@@ -123,7 +123,7 @@ class Leader:
             if plan.state is State.COPYING and plan.source is not None and name in mirrors
         ]
 
-    # --- points and topics ---
+    # --- restore points and topics ---
 
     async def _follow_source(self) -> None:
         while True:
@@ -133,7 +133,8 @@ class Leader:
                 point = await self._source.take_point(topics) if topics else None
             async with self._job("describe the source"):
                 await self._follow_topics()
-                # A transaction may have written to a topic that was created just before the point.
+                # Discard a restore point that lacks a new topic or partition, which a transaction in the
+                # restore point may also have written to.
                 if point is not None and covers(point, [source for source, _ in self._copying()]):
                     self._source_points = {each.topic: each for each in point.topics}
                     self._pending.add(PendingPoint(point, asked_ms, deleted_below))

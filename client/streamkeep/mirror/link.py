@@ -1,7 +1,7 @@
-"""Runs one of the processes that mirror topics from one cluster to another. Together they are called a link.
+"""Runs one process of a mirror link, which copies topics from one cluster to another.
 
-The processes share the partitions by forming a consumer group in the destination cluster. The one that is
-assigned the link's state topic also coordinates the others.
+A link's processes share the partitions by forming a consumer group in the destination cluster. The process
+that is assigned the link's state topic is the leader, and also does the link-wide jobs in `leader.py`.
 """
 
 from __future__ import annotations
@@ -107,8 +107,8 @@ class Link:
         self._woken = AutoResetEvent()
 
     def status(self) -> MirrorStatus:
-        """Return the link's status as this process last read it. The number of processes in the result
-        includes only this one.
+        """Return the link's status as this process last read it. Its `processes` field is always 1, because
+        other processes are not counted.
         """
         name, destination = self._config.name, self._destination
         topics = {topic: each for topic, each in destination.topics.items() if each.mirror.link == name}
@@ -224,7 +224,7 @@ class Link:
                 self._ending.append(task)
         self._woken.set()
 
-    # --- the group session's Program ---
+    # --- callbacks of the group session (its `Program` protocol) ---
 
     def processing_s(self) -> float:
         return 0.0

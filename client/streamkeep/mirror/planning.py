@@ -1,4 +1,6 @@
-"""Decides what a mirror link does with each topic and ACL, by comparing its two clusters. Pure."""
+"""Decides what a mirror link does with each topic and ACL, by comparing its two clusters. This module
+performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +66,9 @@ def check_clusters(
 def plan_topics(
     config: LinkConfig, source: SourceCluster, destination_id: str, destination: Mapping[str, TopicInfo]
 ) -> dict[str, TopicPlan]:
-    """Return the plan of each topic that the link selects or has copied, sorted by name."""
+    """Return the mirroring state of each topic that the link's patterns select or that it has copied before,
+    sorted by name. `destination` has the destination cluster's topics.
+    """
     names = {name for name, each in source.topics.items() if each.mirror_of != destination_id}
     names |= {name for name, each in destination.items() if each.mirror.link == config.name}
     names |= {each for each in config.topics if WILDCARD not in each and config.selects_topic(each)}
@@ -108,7 +112,9 @@ def _state_without_mirror(
 
 
 def new_mirror(link: str, cluster_id: str, source: SourceTopic) -> NewTopic:
-    """Return the mirror to create for a source topic. It gets the destination's default replica count."""
+    """Return the request that creates the mirror of a source topic. `cluster_id` is the source cluster's id.
+    The mirror gets the destination's default replication factor.
+    """
     mirror = MirrorChange(
         state=TOPIC_MIRROR,
         link=link,
@@ -143,7 +149,7 @@ def acl_changes(
 
 
 def _concerns_link(config: LinkConfig, acl: Acl) -> bool:
-    """Return whether the rule can apply to a topic or group that the link selects."""
+    """Return whether the ACL can apply to a topic or group that the link selects."""
     if acl.resource_type not in (TOPIC, GROUP):
         return False
     is_topic = acl.resource_type == TOPIC

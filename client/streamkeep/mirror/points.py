@@ -1,5 +1,5 @@
 """Decides when the mirrors have reached a restore point, and whether a stored restore point is still valid.
-Pure.
+This module performs no I/O.
 
 A restore point is a set of the source's end offsets and group offsets that includes each transaction either
 wholly or not at all.
@@ -99,8 +99,9 @@ def is_complete(point: PartitionPoint, progress: Progress | None, *, deleted_bel
     """Return whether a mirror partition has every record that its source had at `point`, a snapshot of the
     source partition's offsets.
 
-    `deleted_below` is where the mirror's last hole ended before the snapshot was requested. The records
-    in that hole are not required, even if a crash of the source has since moved its log start offset back.
+    `deleted_below` is the offset below which the source was already known to have deleted records when the
+    snapshot was requested. Those records are not required, even if a crash of the source has since moved its
+    log start offset back.
     """
     if progress is None or progress.end_offset < point.end_offset:
         return False

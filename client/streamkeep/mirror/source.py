@@ -1,4 +1,6 @@
-"""What a mirror link needs from the cluster that it copies, whether that is Streamkeep or Apache Kafka."""
+"""The interface through which a mirror link reads its source cluster, whether that is Streamkeep or Apache
+Kafka.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ class SourceTopic(NamedTuple):
 
     name: str
     topic_id: bytes
-    """16 bytes, or empty if the source has no topic ids."""
+    """The topic's 16-byte id, or empty if the source has no topic ids (Kafka before 2.8)."""
     origin_id: bytes
     partitions: int
     settings: Mapping[str, str]
@@ -38,7 +40,9 @@ class SourceCluster(NamedTuple):
 
 
 class SourcePartition(NamedTuple):
-    """One partition of a source topic, with the ids that the cluster and the topic must have."""
+    """One partition of a source topic, with the expected ids of its topic and cluster. They reveal that the
+    topic was recreated or that the address now leads to another cluster.
+    """
 
     topic_partition: TopicPartition
     topic_id: bytes
@@ -52,8 +56,11 @@ class Reader(Protocol):
     """The epoch of the source's leader from which the reader fetches."""
 
     def take(self) -> list[Chunk]:
-        """Return the chunks that have arrived, in order. Once there are none, raises the error that ended the
-        read; OffsetOutOfRangeError means that the source does not have the requested position."""
+        """Return the chunks that have arrived, in order, which may be none.
+
+        If the read has failed and no chunks remain, raise its error. OffsetOutOfRangeError means that the
+        source does not have the requested offset, or has a different leader epoch there.
+        """
         ...
 
     def release(self, size_bytes: int) -> None:

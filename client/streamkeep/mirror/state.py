@@ -32,9 +32,12 @@ from streamkeep_proto.v1.mirror_state_pb2 import (
 POINT, SEED, STATUS, ACLS = "point/", "seed/", "status", "acls"
 
 TRANSACTION_TIMEOUT_MS = 10_000
-"""After a link's leader has crashed, its open transaction holds up readers for at most this long."""
+"""The timeout of the transactions that write a link's state topic. It limits how long a crashed process's
+open transaction can block readers of that topic.
+"""
 
-# Every start reads the whole topic, and each stored point leaves a transaction marker in it.
+# Small segments and a short tombstone retention keep the state topic small. It is read in full at every
+# start, and each stored restore point leaves a transaction marker in it.
 _SETTINGS = {"cleanup_policy": "compact", "segment_bytes": "1MiB", "delete_retention_ms": "60s"}
 
 _logger = get_logger(__name__)
@@ -49,10 +52,10 @@ def state_name(link: str) -> str:
 
 @dataclass(slots=True)
 class LinkState:
-    """The mirroring state that is saved in an internal topic of the destination cluster.
+    """The mirroring state that a link saves in the topic `__mirror.<link>` of its destination cluster.
 
-    `points` has each topic's latest snapshot of the source's offsets. `seeds` has the initial leader epochs
-    of mirrors that used to be writable topics.
+    `points` has each topic's latest restore point, a snapshot of the source's offsets that the mirror has
+    reached. `seeds` has the initial leader epochs of mirrors that used to be writable topics.
     """
 
     points: dict[str, StoredPoint] = field(default_factory=dict)

@@ -1,4 +1,6 @@
-"""The status of a mirror link: what its leader stores, and how operators see it. Pure."""
+"""Builds the status that a mirror link stores in its destination cluster, and the `MirrorStatus` that
+operators see. This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -24,20 +26,20 @@ _HEALTHY = (State.COPYING, State.PROMOTED)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MirrorTopicStatus:
-    """One topic of a mirror link. docs/reference/link-file.md explains the states."""
+    """The mirroring status of one topic. docs/reference/link-file.md explains the values of `state`."""
 
     topic: str
     state: str
     detail: str = ""
     partitions: int = 0
     lag_s: float | None = None
-    """The age in seconds of the data that a failover would keep. None if that is not known yet, or if the
-    topic is not a mirror.
+    """The mirror's lag in seconds: a failover now would keep all records that the source had this long ago.
+    None if that is not known yet, or if the topic is not a mirror.
     """
     lag_records: int | None = None
     """The number of offsets by which the mirror was behind when the link last reported; None if unknown."""
     holes: int = 0
-    """How often the source deleted records before they were copied."""
+    """The number of times that the source deleted records before they were copied."""
     lost_offsets: int = 0
     """The total number of offsets that the source deleted before they were copied."""
     cuts: int = 0
@@ -50,7 +52,9 @@ class MirrorTopicStatus:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MirrorStatus:
-    """A mirror link as its destination cluster knows it, whether or not the link is running."""
+    """The status of a mirror link, read from its destination cluster. It is available even if the link is not
+    running.
+    """
 
     name: str
     source: str
@@ -75,7 +79,9 @@ class MirrorStatus:
 
     @property
     def state(self) -> str:
-        """One of "running", "degraded" (running, but with errors), "stopped" and "promoted"."""
+        """The link's overall state: "running", "degraded" (running, but with errors or with topics that are
+        not being copied), "stopped", or "promoted" (all its topics have been made writable).
+        """
         states = {each.state for each in self.topics}
         if states == {State.PROMOTED}:
             return "promoted"

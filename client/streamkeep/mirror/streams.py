@@ -71,7 +71,7 @@ class Subscription(Generic[Q, R]):
         self.wake()
 
     def close(self) -> None:
-        """End the subscription, and discard what it holds."""
+        """End the subscription, and tell the broker to stop serving it."""
         self._stop()
 
     def _stop(self) -> None:
@@ -94,7 +94,9 @@ class SharedStream(Generic[Q, R]):
         self.task = start_task(self._run(), name=f"streamkeep-mirror-{address}")
 
     def add(self, subscription: Subscription[Q, R]) -> None:
-        """Give the subscription a number on this stream."""
+        """Add a subscription to this stream, and assign the number that identifies it in requests and
+        responses.
+        """
         self._last_number += 1
         subscription.stream, subscription.number = self, self._last_number
         self.subscriptions[subscription.number] = subscription
@@ -102,7 +104,8 @@ class SharedStream(Generic[Q, R]):
     def remove(self, number: int) -> None:
         """Forget a subscription, and tell the broker to end it."""
         del self.subscriptions[number]
-        if self._outbox and self._outbox[-1].start:  # A broker may handle a request's stops first.
+        # A broker may handle a request's `stop` entries before its `start` entries, so begin a new request.
+        if self._outbox and self._outbox[-1].start:
             self._last_request_bytes = _REQUEST_BYTES
         self.request().stop.append(number)
 

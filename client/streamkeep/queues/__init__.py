@@ -1,5 +1,5 @@
-"""The consumer of work queues.
+"""The client side of work queues.
 
-`consumer` is the public class. `member` holds the leased jobs and reports their outcomes to the broker,
-`handlers` runs a program's function for each job, and `letters` writes dead letters.
+`consumer` has the public class, `QueueConsumer`. `member` holds the leased jobs and reports their outcomes to
+the broker, `handlers` calls the application's handler for each job, and `letters` writes dead letters.
 """

@@ -41,22 +41,25 @@ class QueueConsumer(Generic[K, V]):
     order           "key" delivers the records of each key one at a time and in order, even across retries.
     delay_ms        a record is due this long after its timestamp. With 0, producers schedule a record by its
                     `timestamp_ms`. By default timestamps are ignored.
-    dead_letters    the topic for jobs that are given up (default "<queue>.dead"), created when first needed.
+    dead_letters    the topic for jobs that keep failing (default "<queue>.dead"), created when first needed.
 
-    These belong to the worker:
+    These arguments apply only to this worker:
 
-    max_failures    a job that has failed this often is a dead letter (default 10). None never gives up.
-    max_losses      likewise for the workers that died or fell silent while they held the job (default 5).
+    max_failures    a job that has failed this many times goes to the dead-letter topic (default 10). With
+                    None, it is retried forever.
+    max_losses      a job also goes there once this many workers have died or timed out while they held it
+                    (default 5).
     backoff_ms      the delay before the first retry (default 1000). It doubles up to `max_backoff_ms`.
     max_processing_ms
-                    a handler that runs for longer is cancelled, and has failed (default: no limit).
+                    a handler that runs for longer is cancelled, and its job fails (default: no limit).
     close_timeout_ms
                     how long running handlers may continue after `stop` (default 25000).
     session_timeout_ms
                     a silent worker loses its jobs after this long (default: the broker's setting, 10000).
     client_id       the name that operators see (default: the name of the program).
 
-    The other arguments are those of `Consumer`. A job that its serializers cannot decode is a dead letter.
+    The other arguments are those of `Consumer`. A job that the serializers cannot decode goes to the
+    dead-letter topic.
     """
 
     def __init__(
@@ -113,8 +116,9 @@ class QueueConsumer(Generic[K, V]):
     async def start(self) -> None:
         """Join the queue, and create it if it does not exist. `async with`, `run` and `take` call this.
 
-        Raises UnknownTopicError, InconsistentGroupProtocolError if the queue has another definition or its
-        name belongs to a consumer group, and UnsupportedFeatureError below feature level 8.
+        Raises UnknownTopicError if the topic does not exist, and UnsupportedFeatureError if the cluster is
+        below feature level 8. Raises InconsistentGroupProtocolError if the queue exists with another
+        definition, or if its name belongs to a consumer group.
         """
         async with self._starting:
             if self._closing is not None:
@@ -131,7 +135,8 @@ class QueueConsumer(Generic[K, V]):
         function in threads. If this call is cancelled, the running handlers are cancelled and their jobs are
         released.
 
-        Broker failures do not end it. It raises if the topic is deleted or access is revoked.
+        The call continues through broker failures, but raises an error if the topic is deleted or access is
+        revoked.
         """
         await self._run(handler, concurrency)
 
@@ -169,13 +174,14 @@ class QueueConsumer(Generic[K, V]):
             raise RuntimeError("this queue consumer is already running a handler")
 
     def stop(self) -> None:
-        """Take no more jobs. `run` returns once its handlers have finished, or cancels them after
-        `close_timeout_ms`. Call this from a handler, or pass it to `loop.add_signal_handler`."""
+        """Stop taking jobs. `run` returns once its handlers have finished, or cancels them after
+        `close_timeout_ms`. You can call this from a handler, or pass it to `loop.add_signal_handler`.
+        """
         self._member.stop()
 
     async def close(self) -> None:
-        """Stop, wait for `run` to end, store the outcomes of the last jobs and leave the queue. In a handler,
-        call `stop` instead: this call would wait for the handler itself.
+        """Stop taking jobs, wait for `run` to return, store the outcomes of the last jobs and leave the
+        queue. In a handler, call `stop` instead, because this call would wait for the handler itself.
         """
         await self._close(None)
 

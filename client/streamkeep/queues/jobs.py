@@ -36,7 +36,7 @@ class Reject(Exception):  # noqa: N818 - an instruction, not an error
 
 
 Verdict = Literal["acknowledged", "released"] | Retry | Reject
-"""What a program wants to happen to a job."""
+"""The outcome that the application requests for a job."""
 
 Status = Literal["leased", "staged", "dying", "acknowledged", "dead", "released", "retried", "lost"]
 """The state of a job on this worker. "staged" means that a transaction is committing the job's
@@ -150,7 +150,7 @@ class Job(BaseJob[K, V]):
         return self._settle(Reject(reason))
 
     def release(self) -> Coroutine[Any, Any, None]:
-        """Hand the job back for any worker to take at once, without counting a delivery."""
+        """Hand the job back for any worker to take immediately, without increasing its `delivery_count`."""
         return self._settle("released")
 
     def _settle(self, verdict: Verdict) -> Coroutine[Any, Any, None]:
@@ -247,7 +247,8 @@ class BaseJobs(TransactionJobs, Generic[J]):
 
 
 class Jobs(BaseJobs[Job[K, V]]):
-    """The jobs that one `take` returned: a sequence of `Job`, with their fields as columns.
+    """The jobs that one `take` returned. It is a sequence of `Job`, and properties such as `values` list one
+    field of every job.
 
     `ack`, `retry`, `reject` and `release` apply to every job that has no outcome yet.
     `Producer.transaction(jobs)` acknowledges them when it commits, and retries them if it aborts.

@@ -1,4 +1,4 @@
-"""Turns the leased records that a broker sends to a queue's worker into jobs. Pure."""
+"""Turns the leased records that a broker sends to a queue's worker into jobs. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from streamkeep_proto.v1.records_pb2 import LogSegment
 def leased_records(
     lease: queues_pb2.Lease, definition: queues_pb2.QueueDefinition
 ) -> ConsumedBatch[bytes, bytes]:
-    """Return the leased records from the record batch that came with the lease. Raises CorruptDataError if
-    the batch is damaged.
+    """Return the records that a lease covers. The lease message carries a whole record batch, which may also
+    hold other records. Raises CorruptDataError if the batch is damaged.
     """
     partition, columns = (
         lease.ranges.partitions[0],

@@ -1,4 +1,6 @@
-"""Writes the dead letters of a queue consumer, with the consumer's own credentials."""
+"""Writes the jobs that a queue consumer gives up on to the dead-letter topic, using the consumer's own
+credentials.
+"""
 
 from __future__ import annotations
 
@@ -62,7 +64,8 @@ class LetterWriter:
             "message": error_message(error),
         }
         original = _original(job)
-        if job._lease.partition == DEAD_LETTERS:  # It keeps naming the record that it came from.
+        # A replayed dead letter that fails again keeps the topic, partition and offset of the first record.
+        if job._lease.partition == DEAD_LETTERS:
             earlier = dict(original.headers)
             facts |= {
                 name: earlier[PREFIX + name].decode(errors="replace")
@@ -121,7 +124,7 @@ class LetterWriter:
 def error_message(error: BaseException) -> str:
     """Return the text of a job's error, even if its `__str__` fails."""
     if isinstance(error, RecordDecodeError):
-        return error.message  # Its advice is meant for consumers.
+        return error.message  # Omit the error's advice, which applies only to a `Consumer`.
     try:
         return str(error)
     except Exception as failure:

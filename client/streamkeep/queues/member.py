@@ -1,8 +1,8 @@
 """One worker of a queue: the jobs that it holds, how many it asks for, and the outcomes that it reports.
 
-A job is *held* from the arrival of its lease until its outcome is added to a settlement, which is a numbered
-report to the broker. If the member is removed from the group, all held jobs are lost, and the session joins
-again under a new member id.
+The worker holds a job from the arrival of its lease until its outcome is added to a settlement, which is a
+numbered report to the broker. If the broker removes the worker from the queue's group, the worker loses all
+the jobs that it holds, and rejoins under a new member id.
 """
 
 from __future__ import annotations
@@ -49,8 +49,8 @@ MAX_PREFETCH_BYTES = 32 * MIB
 UNSTARTED_S = 1.0
 """A job that has waited this long without starting is released, so that another member can take it."""
 FIRST_LEASE_S = 1.0
-"""The minimum timeout of a read that must first request jobs from the broker, so that they have time to
-arrive.
+"""The minimum timeout of a `take` call that must first request jobs from the broker, so that they have time
+to arrive.
 """
 YIELD_S = 0.005
 """How often to yield to the event loop between jobs, so that outcomes and heartbeats are sent even if the
@@ -84,9 +84,9 @@ class QueueMember:
         self.options = options
         self.job_type: type[AnyJob] = Job
         self.failure: StreamkeepError | None = None
-        """The reason why the queue has refused this member for good."""
+        """The fatal error that has stopped this worker, such as a deleted topic, or None."""
         self.stopped = asyncio.Event()
-        """Set once no more jobs are handed out, after `stop` or a failure."""
+        """An event that is set once the worker starts no more jobs, after `stop` or a fatal error."""
         self.on_jobs_lost: Callable[[], None] | None = None
         self._definition = definition
         self._decoder = decoder
@@ -99,7 +99,7 @@ class QueueMember:
         self._unstarted: deque[AnyJob] = deque()
         self._letters: dict[AnyJob, asyncio.Task[None]] = {}
         self._undecoded: dict[asyncio.Task[None], list[AnyJob]] = {}
-        """The jobs whose schemas are being fetched, by the task that waits for them."""
+        """The jobs whose schemas are still being fetched, keyed by the task that fetches them."""
         self._letter_errors: dict[AnyJob, Exception] = {}
         self._idle: deque[asyncio.Future[None]] = deque()
         self._changed = asyncio.Event()
@@ -247,7 +247,8 @@ class QueueMember:
     async def take(self, count: int, timeout_s: float | None) -> list[AnyJob]:
         """Wait for at least one job, and return up to `count` jobs, which then count as started."""
         if timeout_s is not None and self._demand.capacity <= self.started_count:
-            timeout_s = max(timeout_s, FIRST_LEASE_S)  # Or the jobs could be released before the next call.
+            # Wait for the requested jobs, which could otherwise be released again before the next call.
+            timeout_s = max(timeout_s, FIRST_LEASE_S)
         self._demand.awaited += count
         self.ask_for(self.started_count + self._demand.awaited)
         try:
@@ -346,7 +347,7 @@ class QueueMember:
         if self._logs[1] <= LOGS_PER_S:
             _logger.warning(message, *arguments, exc_info=error)
 
-    # --- Owner ---
+    # --- methods that jobs call (the `Owner` protocol) ---
 
     async def settle(self, jobs: Sequence[AnyJob], verdict: Verdict) -> None:
         settlements, chance = self._settlements, self.client.rng.random()
@@ -401,7 +402,7 @@ class QueueMember:
                 job._status = "leased"
                 self.fail(job, failure, chance)
 
-    # --- Extension ---
+    # --- the queue's part of group requests and responses (the `Extension` protocol) ---
 
     def begin_stream(self) -> None:
         self._sent_capacity = None
@@ -441,7 +442,7 @@ class QueueMember:
     def _receive_lease(self, message: queues_pb2.Lease, now_s: float) -> None:
         try:
             raw = leased_records(message, self._definition)
-        except CorruptDataError as error:  # On a new stream, the host releases what has not arrived.
+        except CorruptDataError as error:  # After the reconnection, the broker releases these jobs.
             raise UnavailableError(
                 f"jobs were corrupted in transit: {error.message}; the broker will deliver them again"
             ) from None
@@ -506,7 +507,7 @@ class QueueMember:
             self._held[job] = None
             self._bury(job, cause, error)
 
-    # --- Program ---
+    # --- callbacks of the group session (the `Program` protocol) ---
 
     def processing_s(self) -> float:
         return 0.0

@@ -8,12 +8,14 @@ from streamkeep.user_values import whole_number
 from streamkeep_common.queues import MAX_DELAY_MS
 
 JITTER = 0.2
-"""A backoff is shortened by up to this fraction, to spread the retries of jobs that failed together."""
+"""The largest fraction by which a retry delay is randomly shortened, to spread the retries of jobs that
+failed together.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueOptions:
-    """See `QueueConsumer`. Raises ValueError for a value that is out of range."""
+    """The worker options that `QueueConsumer` documents. Raises ValueError if one is out of range."""
 
     max_failures: int | None
     max_losses: int | None

@@ -1,5 +1,5 @@
 """Collects the outcomes of a worker's jobs into settlements, which are numbered reports to the broker, and
-keeps each until the broker has confirmed it. Pure.
+keeps each until the broker has confirmed it. This module performs no I/O.
 """
 
 from __future__ import annotations

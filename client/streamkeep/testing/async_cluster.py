@@ -12,7 +12,8 @@ from streamkeep.testing.controls import Controls
 from streamkeep.topic_partition import TopicPartition
 
 WAIT_S = 10.0
-"""The default timeout of waits."""
+"""The default `timeout_s` of the test cluster's methods that wait for something, such as `wait_for_records`.
+"""
 
 
 class AsyncCluster:

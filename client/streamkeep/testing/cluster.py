@@ -56,7 +56,10 @@ class Cluster:
     ) -> None:
         self._background: Background | None = None
         if not 1 <= coordinators <= 7 or not 1 <= brokers <= 99:
-            raise ValueError("a cluster has 1 to 7 coordinators and 1 to 99 brokers")
+            raise ValueError(
+                f"a cluster must have 1 to 7 coordinators and 1 to 99 brokers, not {coordinators} and "
+                f"{brokers}"
+            )
         make_servers, make_loop = _kind(in_processes=processes or secure, secure=secure, kafka=kafka)
         servers = make_servers(coordinators, brokers, coordinator_settings or {}, broker_settings or {})
         self._controls = Controls(servers)
@@ -216,16 +219,19 @@ class Cluster:
         return self._running().call(self._controls.records, topic)
 
     def wait_for_records(self, topic: str, count: int, *, timeout_s: float = WAIT_S) -> list[Record]:
-        """Wait until `count` records have been read from a topic, and return them sorted like `records`.
+        """Wait until a topic has at least `count` records, and return the first `count` that were read,
+        sorted by partition and offset.
 
-        Raises TimeoutError with the number that were found.
+        After `timeout_s`, raises TimeoutError with the number of records that were found.
         """
         return self._running().call(self._controls.wait_for_records, topic, count, timeout_s=timeout_s)
 
     # --- brokers ---
 
     def leader(self, topic: str, partition: int = 0) -> int:
-        """Return the id of a partition's leader. Raises ClusterError if it has no running leader."""
+        """Return the broker id of a partition's leader. Raises ClusterError if the partition has no running
+        leader.
+        """
         return self._running().call(self._controls.leader, topic, partition)
 
     def kill_leader(self, topic: str, partition: int = 0, *, timeout_s: float = WAIT_S) -> int:
@@ -260,7 +266,7 @@ class Cluster:
     def wait_until_in_sync(self, *, timeout_s: float = WAIT_S) -> None:
         """Wait until every partition has a leader and all its replicas are in sync.
 
-        Raises TimeoutError with a partition that is not.
+        After `timeout_s`, raises a TimeoutError that names a partition that is still not in sync.
         """
         self._running().call(self._controls.wait_until_in_sync, timeout_s=timeout_s)
 
@@ -274,10 +280,12 @@ class Cluster:
         """Force a rebalance: a temporary member joins the group, takes some partitions and leaves again.
         Returns those partitions once the other members have them back.
 
-        The program under test must keep iterating, and the group must have more partitions than members. Call
-        this only after the program has received its first record or its `on_assigned` call. Before that, the
-        program's `on_revoked` is not called. Raises UnknownGroupError, TimeoutError, or ClusterError if the
-        group has no members.
+        The program under test must keep reading from its consumer, and the group must have more partitions
+        than members. Call this only after the program has received its first record or its `on_assigned`
+        call. Before that, the program's `on_revoked` is not called.
+
+        Raises UnknownGroupError if the group does not exist, ClusterError if it has no members, and
+        TimeoutError after `timeout_s`.
         """
         return self._running().call(self._controls.rebalance, group, timeout_s=timeout_s)
 

@@ -6,11 +6,13 @@ from streamkeep_local.requirements import missing_server_extra
 
 
 class ClusterError(RuntimeError):
-    """The cluster failed to start, or cannot perform an operation in its current state."""
+    """Raised when a test cluster fails to start, or cannot perform an operation in its current state."""
 
 
 class MissingExtraError(ImportError):
-    """The server packages are not installed. The message says what to install."""
+    """Raised when the `server` extra, which a test cluster needs, is not installed. The message says what to
+    install.
+    """
 
 
 def require_servers() -> None:

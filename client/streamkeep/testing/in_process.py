@@ -37,7 +37,7 @@ BROKER_SETTINGS: Final = {"min_free_bytes": "0"}
 
 _DATA: Final = "/data"
 _STOP_S: Final = 5.0
-"""A server that takes longer than this to stop is killed."""
+"""How long a graceful stop may take before the server is killed."""
 
 _numbers = itertools.count(1)
 _logger = logging.getLogger(__name__)

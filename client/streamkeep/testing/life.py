@@ -1,6 +1,7 @@
-"""Tracks the resources of one in-process server, so that it can be killed like a process.
+"""Tracks the tasks, threads and connections of one in-process server, so that it can be killed like a
+process.
 
-A task belongs to the server that started it. A context variable identifies that server.
+An asyncio task belongs to the server whose code started it, which a context variable identifies.
 """
 
 from __future__ import annotations
@@ -52,8 +53,8 @@ class Life:
             task.cancel()
 
     async def end(self) -> None:
-        """Kill the server like kill -9: break its connections, release its files and locks, and cancel its
-        tasks.
+        """Kill the server as SIGKILL would: break its connections, release its files and locks, and cancel
+        its tasks.
 
         Cancelling the caller does not stop this, and concurrent calls all wait for it to finish.
         """

@@ -67,7 +67,9 @@ def invalid_properties(error: KafkaException) -> LinkFileError:
 
 
 def error_of(error: KafkaError) -> StreamkeepError:
-    """Convert an error of librdkafka. Any error that is not known to be permanent counts as retriable."""
+    """Convert a librdkafka error to a StreamkeepError. Any error that is not known to be permanent counts as
+    retriable.
+    """
     message = f"Kafka: {error.str()}"
     if error.code() in _REFUSALS:
         return AuthenticationFailedError(message, advice="Check the `kafka` table of the link file.")

@@ -1,5 +1,5 @@
 """Converts Kafka's records to frames (Streamkeep's stored batches) with the same offsets, and Kafka's topic
-configs to settings. Pure.
+configs to Streamkeep's topic settings. This module performs no I/O.
 """
 
 from __future__ import annotations

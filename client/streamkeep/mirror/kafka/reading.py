@@ -1,8 +1,9 @@
-"""Reads the committed records of many Kafka partitions with one consumer, and converts them to frames.
+"""Reads the committed records of many Kafka partitions with one consumer, and converts them to Streamkeep
+batches.
 
-The consumer is used by one thread, in rounds. Each round brings its assignment up to date, takes the records
-that it has fetched and converts them. A partition whose reader holds too many bytes is left out of the
-assignment, and is later assigned again at the offset where it stopped.
+The consumer is used only by one background thread, which repeatedly updates its assignment, polls it and
+converts the records. A partition with too many buffered bytes is left out of the assignment, and is later
+assigned again at the offset where it stopped.
 """
 
 from __future__ import annotations

@@ -29,7 +29,9 @@ GroupOffsets = dict[tuple[str, TopicPartition], int]
 
 
 def topic_problem(link: str, source: TopicInfo | None, mirror: TopicInfo | None) -> str:
-    """Return why a topic is not being copied as it should, or "" if its mirror is in order. Pure."""
+    """Return why a topic is not being mirrored properly, as a phrase to follow its name, or "" if there is no
+    problem.
+    """
     if source is None:
         return "exists only in the destination cluster"
     if mirror is None or mirror.mirror.link != link:
@@ -44,7 +46,9 @@ def topic_problem(link: str, source: TopicInfo | None, mirror: TopicInfo | None)
 
 
 def setting_differences(source: TopicInfo, mirror: TopicInfo) -> Iterator[str]:
-    """Describe each copied setting whose value differs, which may be due to the clusters' defaults. Pure."""
+    """Yield a message for each mirrored setting whose value differs between a topic and its mirror. The cause
+    may be that the two clusters have different defaults.
+    """
     copied = {each.name: each.value for each in mirror.settings}
     for each in source.settings:
         if each.name not in LOCAL_SETTINGS and (value := copied.get(each.name, each.value)) != each.value:

@@ -52,7 +52,9 @@ class DrillReport:
     """
 
     findings: list[str] = field(default_factory=list)
-    """Everything that would go wrong in a real failover. The drill has passed if the list is empty."""
+    """A message for each problem that would affect a real failover. The drill has passed if the list is
+    empty.
+    """
     compared_partitions: int = 0
     lag_ms: int | None = None
     """The measured replication lag: how long it took until the source's latest records would have survived a
@@ -74,10 +76,10 @@ async def drill(
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> DrillReport:
-    """Check that a failover of a running link would work, and return what the check found.
+    """Check that a failover of a running link would work, and return the findings.
 
-    `topics` limits the comparison of the two clusters. With `dry_run`, nothing is written to either of them,
-    so the rehearsal with a scratch topic is left out.
+    `topics` limits the comparison of the two clusters to those topics. With `dry_run`, nothing is written to
+    either cluster, so the rehearsal with a temporary topic is left out.
     """
     report = DrillReport()
     progress("comparing the two clusters")
@@ -165,7 +167,7 @@ class _Rehearsal:
         self, config: LinkConfig, source: Client, destination: Client, report: DrillReport, progress: Progress
     ) -> None:
         self._name = DRILL_PREFIX + config.name
-        """The name of the scratch topic, group and transactional id."""
+        """The name that the temporary topic, consumer group and transactional id share."""
         self._config = LinkConfig(
             name=f"{config.name[:94]}-drill",
             source=config.source,
@@ -186,7 +188,7 @@ class _Rehearsal:
         except MirrorOperationError as error:
             self._report.findings.append(f"the rehearsal failed: {error.message}")
         except (StreamkeepError, asyncio.CancelledError):
-            # An abandoned scratch mirror would raise the lag alert. If this fails, the next drill deletes it.
+            # A leftover temporary mirror would trigger the lag alert. The next drill also deletes it.
             with suppress(StreamkeepError, TimeoutError):
                 async with asyncio.timeout(_CLEAN_UP_S):
                     await self._clean_up()
@@ -271,8 +273,8 @@ class _Rehearsal:
                     transaction.commit_offsets(consumer, {(self._name, 0): number + 1})
 
     async def _expect(self, when: str, client: Client, topic: str, numbers: list[int]) -> None:
-        """Raise MirrorOperationError unless every partition of the scratch topic holds exactly the
-        transactions with these `numbers`.
+        """Raise MirrorOperationError unless every partition of `topic` holds exactly the test transactions
+        with these `numbers`. `when` names the stage of the drill in the message.
         """
         found: list[list[int]] = [[] for _ in range(_PARTITIONS)]
         async with Consumer(client) as consumer:

@@ -74,8 +74,8 @@ async def failback(
 class _Plan(NamedTuple):
     """How to turn one partition of the original cluster into a mirror after a failover.
 
-    `cut` is the truncation that it needs, if any. `epoch` is the other cluster's leader epoch for the last
-    record that is kept. The two clusters have the same records below `common_end`.
+    `cut` is the truncation that the partition needs, if any. `epoch` is the other cluster's leader epoch for
+    the last record that is kept. The two clusters have the same records below `common_end`.
     """
 
     change: PartitionChange
@@ -201,10 +201,12 @@ class Demotion:
             )
 
     async def _rewind_groups(self, planned: Mapping[TopicPartition, _Plan], *, dry_run: bool) -> None:
-        """Rewind the source's groups whose offsets would make them skip records of the destination.
+        """Rewind the source's consumer groups whose committed offsets would make them skip records that will
+        be copied from the destination.
 
-        That happens if the source wrote more records than the failover skipped. The reversed link corrects
-        only the groups that it copies from the destination.
+        That can happen if the destination has reused offsets, because the source had more uncopied records
+        than the gap that the failover left. Mirroring in the reverse direction would not correct a group that
+        exists only in the source.
         """
         first_new = {each: self._first_new_offset(each, plan.common_end) for each, plan in planned.items()}
         reused = {each: first for each, first in first_new.items() if first < planned[each].change.end_offset}
@@ -244,7 +246,9 @@ class Demotion:
         return next((each.offset for each in promotions if each.partition == partition.partition), common_end)
 
     async def _read_checkpoints(self) -> dict[TopicPartition, MirrorCheckpoint]:
-        """Return what the link last knew about the source's leader epochs in each partition."""
+        """Return each partition's last checkpoint from before the failover, which lists the leader epochs
+        that the copied records had in the source.
+        """
         try:
             state = await read_state(self._destination, self._config.name, wait=False)
         except UnknownTopicError:

@@ -92,7 +92,7 @@ async def failover(
             await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
         return report
 
-    # A running link changes a mirror's version when it cuts a partition.
+    # Also retry on a stale mirror version, which a running link causes when it truncates a partition.
     return await with_retries(
         destination, attempt, lambda error: is_retriable(error) or isinstance(error, StaleMirrorVersionError)
     )
@@ -183,7 +183,7 @@ class Promotion:
     def _uncut(self, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
         if cut := [each.name for each in mirrors if plans.is_cut(each)]:
             self._report.warnings.append(
-                f"an interrupted failover has already cut {listed(cut)} and set the groups' offsets; "
+                f"an interrupted failover has already truncated {listed(cut)} and set the groups' offsets; "
                 f"any records that it removed are in the .diverged topics"
             )
         return [each for each in mirrors if not plans.is_cut(each)]
@@ -199,7 +199,9 @@ class Promotion:
         return state
 
     async def _log_ends(self, promoting: Sequence[TopicInfo]) -> dict[TopicPartition, tuple[int, int]]:
-        """Return each partition's last stable offset and log end, once all its records are replicated."""
+        """Return each partition's last stable offset and log end offset, waiting until all its records are
+        replicated.
+        """
         partitions = plans.partitions_in(promoting)
 
         async def ends(appends: MirrorAppends, each: TopicPartition) -> tuple[int, int]:
@@ -300,7 +302,8 @@ class Promotion:
             with closing(await appends.open(each, topic.topic_id, topic.mirror.version)) as appender:
                 if appender.end_offset < branches[each]:
                     self._report.warnings.append(
-                        f"{each} was compacted beyond its cut, and now ends at offset {appender.end_offset}"
+                        f"{each} was compacted beyond the truncation offset, and now ends at offset "
+                        f"{appender.end_offset}"
                     )
                 if appender.stored.last_stable_offset < appender.end_offset:
                     await appender.abort_open_transactions()
@@ -325,10 +328,11 @@ async def _read_state(client: Client, link: str, *, is_final: bool) -> LinkState
 
 
 async def _first_lost(logs: LogReader, partition: TopicPartition, point_offset: int, end_offset: int) -> int:
-    """Return the offset at which a failover truncates a partition: the first commit marker or compacted batch
-    at or after `point_offset`, or else the log end.
+    """Return the offset at which a failover truncates a partition: the start of the first commit marker or
+    compacted batch that extends past `point_offset`, or else the log end.
 
-    `point_offset` is the last offset at which all partitions are known to be consistent.
+    `point_offset` is the partition's end offset in the restore point, up to which all partitions are known to
+    be consistent.
     """
     # A later marker could commit a transaction that other partitions have not received. A compacted batch
     # could hold records of such a transaction, which an abort marker would no longer undo.

@@ -1,4 +1,6 @@
-"""Decides what a switchover, failover or failback does, and describes the result. Pure."""
+"""Plans and validates a switchover, failover or failback, and defines the report that describes it. This
+module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -33,17 +35,19 @@ hold the partitions' end offsets.
 
 
 class MirrorOperationError(StreamkeepError):
-    """A switchover, failover, failback or drill cannot continue, because of the state of the two clusters."""
+    """Raised when a switchover, failover, failback or drill cannot continue because of the state of the two
+    clusters.
+    """
 
     advice = "`streamctl mirror status` shows the state of the link's topics."
 
 
 @dataclass(frozen=True, slots=True)
 class PartitionChange:
-    """What an operation does to one partition.
+    """How a switchover, failover or failback changes one partition.
 
-    The log ended at `end_offset` and keeps the offsets below `kept_offset`. `saved_records` committed records
-    are copied to `<topic>.diverged` before the log is truncated.
+    The log ended at `end_offset` and keeps the offsets below `kept_offset`. `saved_records` is the number of
+    committed records that are copied to `<topic>.diverged` before the log is truncated.
     """
 
     topic_partition: TopicPartition
@@ -64,9 +68,13 @@ class Report:
     point_time_ms: int | None = None
     """When the source took the restore point that the operation uses, in ms since 1970-01-01 UTC."""
     groups: list[str] = field(default_factory=list)
-    """The consumer groups whose offsets are copied from the source cluster."""
+    """The consumer groups whose offsets are set: copied from the source cluster or, in a failback, rewound
+    there.
+    """
     active_groups: list[str] = field(default_factory=list)
-    """The groups whose offsets are left alone, because they have members in the destination cluster."""
+    """The groups whose offsets cannot be set, because they have members in the destination cluster or, in a
+    failback, in the source cluster.
+    """
     pause_ms: int | None = None
     """For a switchover, how long neither cluster accepted writes."""
     warnings: list[str] = field(default_factory=list)
@@ -78,7 +86,7 @@ class Report:
 
 
 def listed(names: Iterable[object]) -> str:
-    """Return the first few names for a message, followed by the number of the others."""
+    """Format names for a message, sorted and limited to five, as in "a, b, c, d, e and 3 more"."""
     texts = sorted(map(str, names))
     more = len(texts) - _NAMES_SHOWN
     return ", ".join(texts[:_NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
@@ -92,7 +100,9 @@ def partitions_in(topics: Iterable[TopicInfo]) -> dict[TopicPartition, TopicInfo
 
 
 def change_to(state: TopicState.ValueType, topic: TopicInfo) -> MirrorChange:
-    """Return a change of the topic's mirror state, which fails if the topic has changed since it was read."""
+    """Return a request to set the topic's mirror state to `state`. The request is rejected if the mirror
+    state has changed since `topic` was described.
+    """
     return MirrorChange(topic_id=topic.topic_id, expected_version=topic.mirror.version, state=state)
 
 
@@ -182,8 +192,9 @@ def plan_failover(selected: Collection[TopicInfo]) -> tuple[list[TopicInfo], Rep
 
 
 def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
-    """Raise MirrorOperationError unless mirroring can be reversed, so that `source` copies its former mirror
-    `promoted`. The former mirror must have taken over from `source` and have all of its partitions.
+    """Raise MirrorOperationError unless mirroring can be reversed, so that `source` becomes a mirror of
+    `promoted`, its former mirror. `promoted` must have taken over from `source`, and have at least as many
+    partitions.
     """
     if promoted.mirror.state != TOPIC_WRITABLE:
         raise MirrorOperationError(
@@ -243,7 +254,7 @@ def groups_of(stored: Iterable[StoredPoint | None]) -> list[str]:
 
 
 def is_from_kafka(mirror: TopicInfo) -> bool:
-    """Return whether a mirror's source is a topic of Apache Kafka."""
+    """Return whether a mirror has no source topic id, which is taken to mean that its source is Kafka."""
     return not mirror.mirror.peer_topic_id
 
 

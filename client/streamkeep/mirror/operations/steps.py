@@ -1,4 +1,6 @@
-"""The steps that several mirror operations share."""
+"""The building blocks that switchover, failover, failback and the drill share, such as closing topics to
+writes and waiting for mirrors to catch up.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ POLL_S: Final = 0.05
 LINK_ADVICE: Final = "Check the link with `streamctl mirror status`, and run the command again."
 
 Progress = Callable[[str], None]
-"""Receives a sentence for the operator when an operation begins a step."""
+"""A callback that receives a progress message for the operator whenever an operation begins a step."""
 
 T = TypeVar("T")
 
@@ -49,7 +51,9 @@ async def with_retries(
     step: Callable[[], Awaitable[T]],
     retriable: Callable[[BaseException], bool] = is_retriable,
 ) -> T:
-    """Repeat a step after retriable errors, such as a leader change, for the client's request timeout."""
+    """Call `step` and return its result. After a retriable error, such as a leader change, call it again
+    until the client's request timeout has passed.
+    """
     policy = RetryPolicy(first_wait_ms=20, max_wait_ms=500, budget_ms=round(client.request_timeout_s * 1_000))
     return await call_with_retries(
         step, clock=client.clock, rng=client.rng, policy=policy, retriable=retriable
@@ -83,7 +87,9 @@ async def offsets_of(
     question: OffsetQuestion,
     isolation: Isolation = "read_uncommitted",
 ) -> dict[TopicPartition, int]:
-    """Look up the same kind of offset in each partition. Raises the first partition's error, if any fails."""
+    """Look up one kind of offset, such as "earliest" or "latest", in each partition. If any lookup fails,
+    raise the first error.
+    """
     found = await admin_of(client).list_offsets(dict.fromkeys(partitions, question), isolation=isolation)
     return {each: answer.offset for each, answer in found.values_or_raise().items()}
 
@@ -120,7 +126,8 @@ async def apply(
                     f"timed out confirming the change to the mirroring state of topic {topic.name}; "
                     "run the command again"
                 )
-            described[topic.name].mirror.CopyFrom(record)  # A later change must make the next one fail.
+            # Keep our own version, so that the caller's next change fails if someone else has made one since.
+            described[topic.name].mirror.CopyFrom(record)
         return [described[each.name] for each in topics]
 
     return await with_retries(client, describe)

@@ -1,4 +1,5 @@
-"""Moves the writers of topics to a link's destination without losing a record, or cancels such a move.
+"""Switchover: makes a link's mirror topics writable in place of their source topics without losing a record,
+or cancels such a move.
 
     source:       writable --> frozen ---------------------------------------------> mirror
     destination:  mirror ------------ catches up with source ---> promoting --> writable
@@ -132,7 +133,7 @@ class _Move:
                     advice=error.advice,
                 ) from error
         self._progress("making the destination's topics writable")
-        # The link may have added partitions or made cuts since the mirrors were described.
+        # The link may have added or truncated partitions since the mirrors were described.
         promoting = await self._promotion.stop_copying(
             list((await namesakes(self._destination, mirrors)).values())
         )
