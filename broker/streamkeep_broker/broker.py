@@ -38,8 +38,9 @@ from streamkeep_proto.v1.coordinator_pb2 import BrokerHeartbeat, BrokerRegistere
 from streamkeep_proto.v1.replication_pb2 import FollowerHello
 
 DAMAGE_PATIENCE_S = 2.0
-"""The longest time for which a starting broker stays fenced to report its damaged replicas. Staying fenced
-keeps those replicas from being elected before the coordinator knows of the damage.
+"""The longest time for which a starting broker stays fenced while it reports its damaged replicas.
+
+Staying fenced keeps those replicas from being elected leader before the coordinator knows of the damage.
 """
 
 _logger = logging.getLogger(__name__)
@@ -48,9 +49,9 @@ _logger = logging.getLogger(__name__)
 class Broker:
     """One broker process, running on the clock, disk and network that it is given.
 
-    `on_failure` is called with fatal errors: another process has the same broker id, the log directories
-    belong to another cluster, or the metadata is not supported. `origins` records where each non-default
-    setting came from.
+    `on_failure` is called with any fatal error, for example if another process has the same broker id, the
+    log directories belong to another cluster, or the cluster's feature level is not supported. `origins`
+    records where each non-default setting came from.
     """
 
     def __init__(
@@ -71,11 +72,11 @@ class Broker:
         self._clock, self._rng, self._network, self._on_failure = clock, rng, network, on_failure
         self._coordinators = CoordinatorAddresses(settings.coordinators)
         self.incarnation_id = rng.randbytes(ID_BYTES)
-        """Changes on every start, so that coordinators can distinguish a restart from a reconnect."""
+        """A random id for this run of the broker, with which coordinators tell a restart from a reconnect."""
         self._listeners = Listeners(metrics)
         self._started = AsyncExitStack()
         self._begun_at: float | None = None
-        """When the broker's metadata first included its own registration. Metadata is ignored until then."""
+        """When the metadata first included this broker's registration. No replica is started before that."""
         self._image_moves = AutoResetEvent()
         self._catching_up = CatchingUp(settings.id)
         self.logs = LogManager(
@@ -257,7 +258,10 @@ class Broker:
         await self._started.aclose()
 
     async def _close_streams(self, listener: Listener) -> None:
-        """Complete pending requests, or fail them if the disk is too slow, and then close every stream."""
+        """Answer the pending requests, and then close every stream.
+
+        Writes that are still unfinished after half of `stop_timeout_ms` fail with ShuttingDownError.
+        """
         stopping = ShuttingDownError(f"broker {self.settings.id} is stopping")
         self._services.close(stopping, self._coordinators.known)
         grace_s = self.settings.stop_timeout_ms / 1000
@@ -305,9 +309,10 @@ class Broker:
 
     @property
     def _must_stay_fenced(self) -> bool:
-        """Whether the broker must stay fenced until it has reported its damaged replicas.
+        """Whether the broker must stay fenced because it has damaged replicas that it has not reported yet.
 
-        This keeps a damaged replica from being elected. It lasts at most `DAMAGE_PATIENCE_S` after startup.
+        Staying fenced keeps a damaged replica from being elected. The broker does so for at most
+        `DAMAGE_PATIENCE_S` after it has first caught up with the metadata.
         """
         if self._begun_at is None:
             return False

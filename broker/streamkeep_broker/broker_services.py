@@ -57,7 +57,8 @@ class BrokerServices:
     running_clock: Clock
     """The clock for the timeouts of followers, group members and transactional producers.
 
-    It stands still while the broker is suspended or its event loop is late.
+    It stands still while the broker is suspended or its event loop is blocked, so that the broker's own
+    pauses do not time them out.
     """
     rng: Random
     on_failure: Callable[[Exception], None]
@@ -174,7 +175,7 @@ class BrokerServices:
             self._members.access_changed()
 
     async def wait_for_image(self, index: int) -> None:
-        """Wait until the broker has applied the metadata log up to this index."""
+        """Wait until the broker has applied the metadata log up to `index`."""
         while self.image().index < index:
             await self._next_image.wait()
 

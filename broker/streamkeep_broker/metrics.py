@@ -23,13 +23,13 @@ from streamkeep_common.server.metrics import Metrics, event_loop_lag
 from streamkeep_proto.v1.broker_pb2 import OFFLINE, ONLINE, READ_ONLY, STALLED, LogDirState
 
 MAX_GROUP_TOPICS = 500
-"""Clients choose group names, so only this many group-topic pairs are exported: those with the most lag."""
+"""The maximum number of (group, topic) pairs whose lag is exported. Those with the most lag are chosen.
+
+The limit is needed because clients can create any number of groups.
+"""
 MAX_TOPICS = 500
 OTHER_TOPICS = "(other)"
-"""The metric label shared by all topics beyond the limit on per-topic series.
-
-It is not a valid topic name.
-"""
+"""The metric label shared by all topics beyond the first `MAX_TOPICS`. No real topic can have this name."""
 _LATENCY_S = (0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.125, 0.25, 0.5, 1, 2, 5, 10)
 
 
@@ -59,7 +59,7 @@ class BrokerMetrics:
         )
 
     def watch_heavy_work(self, cleaner: Cleaner, scrubber: Scrubber) -> None:
-        """Export the compaction and scrubbing metrics."""
+        """Export the metrics of log compaction and of scrubbing, the background check for corrupt logs."""
         counter, gauge = self._metrics.counter, self._metrics.gauge
         passes = counter("compaction_passes", "Compaction passes over partition logs")
         removed = counter("compaction_removed_records", "Records removed by compaction")
@@ -85,7 +85,7 @@ class BrokerMetrics:
         self._flush_latency.observe(seconds)
 
     def produced(self, batches: int, size_bytes: int) -> None:
-        """Count a produce request."""
+        """Count the batches and bytes of a produce request."""
         self._produced_batches.inc(batches)
         self._produced_bytes.inc(size_bytes)
 
@@ -135,15 +135,15 @@ class BrokerMetrics:
         ).set_function(lambda: float(load.is_overloaded))
 
     def watch_groups(self, monitor: LagMonitor) -> None:
-        """Export the lag of the hosted groups at every scrape."""
+        """Export the consumer lag of the groups that this broker coordinates."""
         GroupMetrics(self._metrics, monitor.latest)
 
     def watch_queues(self, host: GroupHost) -> None:
-        """Export the state of the hosted work queues at every scrape."""
+        """Export the state of the work queues that this broker coordinates."""
         QueueMetrics(self._metrics, host)
 
     def watch_mirrors(self, lag_by_link: Callable[[], Mapping[str, float]]) -> None:
-        """Export the lag of each mirror link at every scrape."""
+        """Export how many seconds each mirror link, which copies topics from another cluster, lags behind."""
         lag = self._metrics.gauge(
             "mirror_lag_seconds", "Age of the link's latest restore point in the mirrors led here", ("link",)
         )
@@ -213,7 +213,7 @@ class GroupMetrics:
 
 
 class TopicMetrics:
-    """Exports the bytes produced, fetched and stored for each topic, summed from its partitions at each
+    """Exports the bytes produced, fetched and stored for each topic, by summing its partitions at each
     scrape.
 
     At most `MAX_TOPICS` topics get their own label, largest first, and the rest share one. A topic keeps its

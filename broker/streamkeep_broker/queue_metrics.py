@@ -1,4 +1,4 @@
-"""The Prometheus metrics of the work queues that this broker hosts. They are computed at each scrape."""
+"""The Prometheus metrics of the work queues that this broker coordinates, computed at each scrape."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_common.server.metrics import Metrics
 
 MAX_QUEUES = 500
-"""The most queues that get their own Prometheus metrics, since clients can create any number."""
+"""The maximum number of queues whose metrics are exported, because clients can create any number."""
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
 OUTCOMES = ("acknowledged", "retried", "released", "lost", "dead", "expired", "superseded")
 
 
 class QueueMetrics:
-    """Exports the metrics of the work queues that this broker hosts, and refreshes them at each scrape."""
+    """Exports the metrics of the work queues that this broker coordinates, refreshing them at each scrape."""
 
     def __init__(self, metrics: Metrics, host: GroupHost) -> None:
         self._host = host

@@ -95,7 +95,7 @@ class ReplicaMetrics:
     # --- gauges ---
 
     def watch(self, partitions: Partitions, following: FollowingReplicas) -> None:
-        """Export gauges for the hosted replicas."""
+        """Export gauges for this broker's replicas: follower lag, ISR health and offline replicas."""
         lag = self._metrics.gauge(
             "follower_max_lag_records",
             "Largest lag behind the leader's high watermark among this broker's followers",

@@ -1,1 +1,1 @@
-"""The broker's session with the active coordinator, and its copy of the cluster image."""
+"""The broker's session with the active coordinator, and its copy of the cluster metadata."""

@@ -39,11 +39,12 @@ RECONNECT = RetryPolicy(first_wait_ms=50, max_wait_ms=500)
 SEARCH = RetryPolicy(first_wait_ms=50, max_wait_ms=150)
 """The backoff after all coordinators have been tried without success.
 
-It is short because a newly active coordinator gives brokers only 700 ms to reconnect.
+It is short because a newly active coordinator may fence a broker that has not reconnected within
+`session_reopen_ms`, which is 700 ms by default.
 """
 
-# The response is sent once the registration is committed, along with new leader epochs for every partition
-# that the broker led.
+# A registration can be slow: the coordinator responds only after committing it, along with a new leader epoch
+# for every partition that the broker led.
 REGISTER_TIMEOUT_S = 5.0
 
 SessionStream = ClientStream[SessionRequest, SessionResponse]
@@ -52,7 +53,7 @@ _logger = logging.getLogger(__name__)
 
 
 class OlderEpochError(UnavailableError):
-    """The coordinator has outdated metadata, from before the quorum was recovered by force."""
+    """The coordinator has obsolete metadata, from before an operator replaced a lost quorum by force."""
 
     advice = "Stop that coordinator and empty its data directory; it can then be added to the quorum again."
 
@@ -87,10 +88,11 @@ class Registrar:
         self._logged_reasons: dict[str, str | Status] = {}
 
     async def register(self) -> OpenSession:
-        """Retry until a coordinator has registered this broker.
+        """Register this broker, retrying until a coordinator accepts it, and return the new session.
 
-        Raises errors that no other coordinator would resolve: BrokerIdInUseError, StaleBrokerEpochError,
-        UnsupportedFeatureError, and ClusterMismatchError if all coordinators belong to another cluster.
+        Gives up only on errors that trying again would not resolve. These are BrokerIdInUseError,
+        StaleBrokerEpochError, UnsupportedFeatureError, and ClusterMismatchError if all coordinators belong to
+        another cluster.
         """
         search = Search(
             self._addresses,
@@ -131,7 +133,7 @@ class Registrar:
             async with RunningTimeout(REGISTER_TIMEOUT_S):
                 response = await stream.receive()
         except TimeoutError:
-            raise UnavailableError(f"no answer to the registration in {REGISTER_TIMEOUT_S} s") from None
+            raise UnavailableError(f"the registration timed out after {REGISTER_TIMEOUT_S} s") from None
         match response.WhichOneof("response") if response is not None else None:
             case "registered" if response is not None:
                 return response.registered
@@ -144,7 +146,7 @@ class Registrar:
         if ours.cluster_id not in ("", registered.cluster_id):
             raise ClusterMismatchError(
                 f"this broker belongs to cluster {ours.cluster_id}, "
-                f"the coordinator to {registered.cluster_id}"
+                f"but the coordinator belongs to cluster {registered.cluster_id}"
             )
         if 0 < registered.cluster_epoch < ours.cluster_epoch:
             raise OlderEpochError(
@@ -159,7 +161,7 @@ class Registrar:
         if self._logged_reasons.get(address) != reason:
             self._logged_reasons[address] = reason
             level = logging.WARNING if isinstance(error, OlderEpochError) else logging.INFO
-            _logger.log(level, "no session with the coordinator at %s: %s", address, error)
+            _logger.log(level, "could not register with the coordinator at %s: %s", address, error)
 
 
 def _judge(error: StreamkeepError) -> Verdict:

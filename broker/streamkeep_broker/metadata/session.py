@@ -126,14 +126,16 @@ class Session:
     def timeout_s(self) -> float:
         """The session timeout in seconds, or 0 before the broker has registered.
 
-        A broker that cannot reach the coordinators may assume for this long that it still leads.
+        A broker that cannot reach the coordinators assumes for this long that it still leads its partitions.
         """
         return 0.0 if self.registered is None else self.registered.session_timeout_ms / 1000
 
     @property
     def unconfirmed(self) -> bool:
-        """Whether the coordinators have been silent for longer than the session timeout, so leadership may
-        have moved."""
+        """Whether the broker has heard from no coordinator for longer than the session timeout.
+
+        Its partitions may then have new leaders without its knowledge.
+        """
         if self.registered is None:
             return False
         silence_s = self._clock.monotonic() - self._confirmed_at
@@ -171,16 +173,20 @@ class Session:
         self._heartbeat_due.set()
 
     async def allocate_producer_ids(self) -> range:
-        """Return a new block of producer ids, retrying through a coordinator election.
+        """Get a new block of producer ids from the active coordinator, retrying during a coordinator
+        election.
 
-        Raises a retriable StreamkeepError after about 3 s. A block whose response is lost is never used; ids
-        are plentiful.
+        Raises a retriable StreamkeepError after about 3 s. If a response is lost, its block is never used,
+        which is harmless because ids are plentiful.
         """
         return await call_with_retries(self._allocate, clock=self._clock, rng=self._rng, policy=ALLOCATE)
 
     async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
-        """Call the session's coordinator. Raises UnavailableError without sending if the session is not
-        open. After any other StreamkeepError, the call may or may not have taken effect."""
+        """Make an RPC to the active coordinator over the session's connection.
+
+        Raises UnavailableError, without sending the request, if the session is not open. If the request was
+        sent and the call then fails, it may or may not have taken effect.
+        """
         if self._channel is None:
             raise UnavailableError("this broker has no session with a coordinator")
         try:
@@ -239,8 +245,10 @@ class Session:
         return not isinstance(error, _FATAL)
 
     async def _hold(self, session: OpenSession) -> None:
-        """Run one session until it breaks. Raises StreamkeepError if the coordinator ended it with an
-        error."""
+        """Send heartbeats and read the coordinator's responses until the session breaks.
+
+        Raises StreamkeepError if the coordinator ends the session with an error.
+        """
         await self._replace_latest(session)
         self.registered = session.registered
         if session.registered.time_ms:
@@ -293,7 +301,7 @@ class Session:
             self._on_time(status.time_ms)
         if status.fenced != self.fenced:
             self.fenced = status.fenced
-            _logger.info("fenced" if status.fenced else "unfenced")
+            _logger.info("this broker is fenced" if status.fenced else "this broker is unfenced")
         if status.fenced:
             self.unfenced.clear()
         else:

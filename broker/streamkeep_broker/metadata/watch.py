@@ -1,8 +1,9 @@
-"""Maintains the broker's copy of the cluster image by following the committed metadata log.
+"""Maintains the broker's copy of the cluster metadata (its image) by following the committed metadata log.
 
-The watch resumes at the image's index; a coordinator that no longer has those entries sends a snapshot. The
-image never moves backwards: an older snapshot is rejected unless the cluster was recovered by force, and an
-entry that cannot be applied is fatal. Large updates yield to the event loop between chunks.
+After a reconnect, the broker asks for the entries after the last one that it applied. A coordinator that no
+longer has those entries sends a snapshot. The metadata never moves backwards: an older snapshot is rejected,
+unless an operator has replaced a lost quorum by force. An entry that cannot be applied is a fatal error.
+Large updates yield to the event loop between chunks.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from streamkeep_proto.v1.metadata_pb2 import MetadataEntry, MetadataSnapshot
 SILENCE_S = 1.5
 
 PIECE_RECORDS = 250
-"""The number of records applied before yielding to the event loop: about 2 ms of work."""
+"""The number of metadata records to apply (about 2 ms of work) before yielding to the event loop."""
 
 OnDelta = Callable[[ImageDelta], None]
 
@@ -46,7 +47,8 @@ _logger = logging.getLogger(__name__)
 class MetadataWatch:
     """Follows the coordinators' metadata log and keeps the resulting cluster metadata in `image`.
 
-    Each change replaces `image` with a new immutable object.
+    Each change replaces `image` with a new immutable object. The difference is then passed to `on_entry` or
+    `on_snapshot`, depending on whether a log entry or a snapshot caused it.
     """
 
     def __init__(
@@ -73,7 +75,7 @@ class MetadataWatch:
 
     async def follow(self, address: str, cluster_id: str) -> None:
         """Start replicating the cluster metadata from the active coordinator, which is at `address`."""
-        # A standby coordinator might lack the latest entries.
+        # Always switch to the active coordinator, because a standby might lack the latest entries.
         if self._task is not None and address == self._address:
             return
         await self.stop()
@@ -141,7 +143,7 @@ class MetadataWatch:
         if entry.index != self.image.index + 1:
             raise RpcError(
                 Status.INTERNAL,
-                f"metadata entry {entry.index} does not follow {self.image.index}; reconnecting",
+                f"metadata entry {entry.index} does not follow entry {self.image.index}; reconnecting",
             )
         self.image, delta = apply(self.image, entry.records, entry.index)
         self._on_entry(delta)
@@ -159,13 +161,15 @@ class MetadataWatch:
         self._snapshot = None
         if after.cluster_id != self._cluster_id:
             raise ClusterMismatchError(
-                f"this broker belongs to cluster {self._cluster_id}, the coordinator to {after.cluster_id}"
+                f"this broker belongs to cluster {self._cluster_id}, "
+                f"but the coordinator belongs to cluster {after.cluster_id}"
             )
         if (after.cluster_epoch, after.index) < (before.cluster_epoch, before.index):
             raise RpcError(
                 Status.INTERNAL,
-                f"a metadata snapshot at {after.index} is older than the image at {before.index}",
+                f"the coordinator sent a metadata snapshot at index {after.index}, which is older than this "
+                f"broker's metadata at index {before.index}",
             )
-        _logger.info("metadata snapshot at index %d with %d topics", after.index, len(after.topics))
+        _logger.info("loaded a metadata snapshot at index %d with %d topics", after.index, len(after.topics))
         self.image = after
         self._on_snapshot(difference(before, after))

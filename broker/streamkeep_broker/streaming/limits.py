@@ -1,4 +1,4 @@
-"""Named limits and intervals of the broker's streams."""
+"""Limits and intervals for the broker's produce, fetch and replication streams."""
 
 from __future__ import annotations
 
@@ -16,27 +16,33 @@ cluster elects new leaders for that broker's partitions.
 UNREAD_ANSWERS_S = 60.0
 """How long a client may leave its responses unread before the broker fails its stream.
 
-The client's queued requests are freed at once. The error waits behind the one response that is being sent, so
-the stream only closes when the client reads that response or disconnects.
+The broker then frees the client's queued requests immediately. The stream itself closes only when the client
+resumes reading or disconnects, because the error is queued behind the response that is being sent.
 """
 
 MAX_PARTITIONS_PER_REQUEST = 10_000
-"""The most partitions in one request, which bounds the time for which it can occupy the event loop."""
+"""The maximum number of partitions in one request, so that no request blocks the event loop for long."""
 
 STARTS_AT_ONCE = 20
-"""The number of subscriptions started before yielding, since each may first have to create a log."""
+"""How many partition subscriptions a stream starts before it yields to the event loop.
+
+Starting one can be slow, because the partition's log may have to be created first.
+"""
 
 SLICES_AT_ONCE = 50
-"""How many log reads (slices) a stream makes before it yields to the event loop.
+"""How many log reads a stream makes before it yields to the event loop.
 
-A read that is served from memory never yields by itself.
+The limit is needed because a read that is served from memory never yields by itself.
 """
 
 RESULT_BYTES = 512
-"""The overhead that each unanswered batch adds to the in-flight byte count.
+"""The overhead that each produced batch adds to the in-flight byte count until it has been answered.
 
 It keeps a producer from queuing a huge number of tiny batches.
 """
 
 MAX_RESULTS_PER_RESPONSE = 10_000
-"""Limits the produce results in one response, because each may carry an error message."""
+"""The maximum number of batch results in one produce response.
+
+It bounds the size of the response, in which each result may carry an error message.
+"""

@@ -29,8 +29,7 @@ class ResponseBuilder:
 
     @property
     def room_bytes(self) -> int:
-        """The number of bytes that may still be added. Zero or less means that the response should be
-        sent."""
+        """The number of bytes that may still be added. At zero or less, the response should be sent."""
         return self._target_bytes - self.size_bytes
 
     def add(self, item: FetchedPartition | ReplicaPush, data: bytes = b"") -> None:
@@ -43,7 +42,8 @@ class ResponseBuilder:
         self.size_bytes += len(header) + len(data)
 
     def finish(self, tail: bytes = b"") -> Pieces:
-        """Return the serialized response as a sequence of byte strings, which the builder then forgets.
+        """Return the serialized response as a sequence of byte strings. Use a new builder for the next
+        response.
 
         `tail` holds further serialized fields to append. A response without items serves as a heartbeat.
         """

@@ -1,4 +1,4 @@
-"""The open streams of a service, and how they end when the broker stops."""
+"""Tracks a service's open streams, and ends them when the broker stops or a client stops reading."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class ResponseSender(Generic[R]):
 
 
 class OpenStream(Protocol):
-    """One client's stream."""
+    """One client's open produce, fetch or replication stream, as `StreamService` sees it."""
 
     async def run(self) -> None:
         """Serve the stream until it ends."""

@@ -1,7 +1,9 @@
-"""Orders the subscriptions that a stream serves. Pure.
+"""Decides which of a fetch or replication stream's partition subscriptions is served next.
 
-Ready subscriptions take turns, so one with a large backlog never starves the others. A subscription with
-nothing to read still gets high watermark updates, and consecutive updates are merged.
+Subscriptions with data to send are served round-robin, so one with a large backlog never starves the others.
+A subscription with nothing to read still gets high watermark updates, and consecutive updates are merged.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ T = TypeVar("T", bound=StreamSubscription)
 
 
 class SubscriptionQueue(Generic[T]):
-    """Holds up to `limit` partition subscriptions of one stream, and lets those with data take turns."""
+    """Holds up to `limit` partition subscriptions of one stream, and serves those with data round-robin."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -85,7 +87,7 @@ class SubscriptionQueue(Generic[T]):
             self.offer(subscription)
 
     def offer(self, subscription: T) -> None:
-        """Queue the subscription for its turn if it has data that may be sent."""
+        """Add the subscription to the end of the queue, if it has data to send and is not queued already."""
         if not subscription.queued and subscription.ready:
             subscription.queued = True
             self._enqueue(subscription)
