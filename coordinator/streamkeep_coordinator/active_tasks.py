@@ -1,4 +1,7 @@
-"""The background work of the active coordinator: fencing unresponsive brokers and electing leaders."""
+"""The background work of the active coordinator.
+
+It fences unresponsive brokers, elects partition leaders, and adds replicas to internal topics.
+"""
 
 from __future__ import annotations
 
@@ -70,10 +73,10 @@ class InternalTopicUpkeep:
 
 
 class ActiveTasks:
-    """Runs the session manager, automatic elections and internal topic upkeep while this coordinator is
-    active.
+    """Runs the background tasks that only the active coordinator may run.
 
-    `on_failure` is called if one of them fails unexpectedly.
+    They manage broker sessions, elect partition leaders and add replicas to internal topics. `balance_s` is
+    the interval between preferred leader elections. `on_failure` is called if a task fails unexpectedly.
     """
 
     def __init__(

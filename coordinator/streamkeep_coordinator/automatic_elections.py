@@ -33,9 +33,9 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 POLL_INTERVAL_S = 0.1
-"""How often to recheck a partition that has no eligible leader and is waiting for its replicas.
+"""How often to check whether the replicas of a leaderless partition have reported their log end offsets.
 
-Such a partition elects the replica with the longest log, so replicas must be up and report their log ends.
+A partition with an empty ISR and ELR needs these reports to elect the replica with the longest log.
 """
 
 REPORTS_TIMEOUT_S = 3.0
@@ -47,7 +47,7 @@ It is long enough for brokers to find a new active coordinator and report to it.
 MAX_ELECTIONS_PER_PASS = 1_000
 
 NEXT_PASS_S = 1.0
-"""The pause after a round of elections that reached its size limit, so that clients can find the leaders."""
+"""The pause between batches of preferred leader elections, in which clients can find the new leaders."""
 
 PARTITIONS_IN_ONE_GO = 5_000
 """The number of partitions to scan (about 5 ms of work) before yielding to the event loop."""
@@ -77,7 +77,10 @@ class AutomaticElections:
         self._unready = unready
         self._unclean_recovery = UncleanRecovery()
         self._others = UncleanRecovery()
-        """The log end offsets reported by replicas that only an operator's unclean election may choose."""
+        """The log end offsets reported by replicas that are not candidates for automatic unclean recovery.
+
+        They are used only when an operator requests an unclean election.
+        """
         self._is_recovering = False
         self._scanned_image: ClusterImage | None = None
         self._tasks = BackgroundTasks("electing leaders", on_failure)

@@ -1,7 +1,7 @@
-"""One broker's session stream, which receives heartbeats and sends the broker's status.
+"""Serves one broker's session stream: receives the broker's heartbeats, and replies with its status.
 
-Reading, sending and processing heartbeats are separate tasks, so a slow commit or a slow reader never makes a
-broker appear unresponsive.
+Separate tasks read the heartbeats, process them and send the replies. A slow metadata commit or a blocked
+send therefore never delays reading, which would make the broker appear unresponsive.
 """
 
 from __future__ import annotations
@@ -38,13 +38,16 @@ from streamkeep_proto.v1.metadata_pb2 import ListenerAddress
 R = TypeVar("R")
 
 HUNG_S = 15.0
-"""How long a log directory may stall before it loses its leaders, even if other brokers are slow too."""
+"""How long a log directory may stall before its replicas lose leadership, even if most disks are slow too."""
 
 _logger = logging.getLogger(__name__)
 
 
 class BrokerSession:
-    """A registered broker's stream. `registered_index` is the metadata index of its registration."""
+    """A registered broker's session stream.
+
+    `registered_index` is the metadata log index of the broker's registration.
+    """
 
     def __init__(
         self,

@@ -17,7 +17,7 @@ from streamkeep_proto.v1.raft_pb2 import CoordinatorAddress, DescribeQuorumRespo
 
 
 class Consensus(Protocol):
-    """A replicated log. All methods are called from the event loop."""
+    """The replicated metadata log, as the controller sees it. All methods are called from the event loop."""
 
     @property
     def is_initialized(self) -> bool:
@@ -31,7 +31,10 @@ class Consensus(Protocol):
 
     @property
     def cluster_epoch(self) -> int:
-        """The cluster epoch, which starts at 1 and grows with each forced recovery. 0 means no cluster."""
+        """The cluster epoch, or 0 if this coordinator belongs to no cluster.
+
+        It starts at 1, and increases whenever an operator replaces a lost quorum by force.
+        """
         ...
 
     @property

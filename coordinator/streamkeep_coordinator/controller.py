@@ -1,8 +1,9 @@
-"""The controller, which turns commands into committed metadata changes.
+"""The controller, which runs commands and commits the metadata changes that they decide on.
 
+A *command* is a function that takes the cluster metadata, and returns the records to commit and a response.
 Every coordinator has a controller. It executes commands while its coordinator is active, and otherwise
 redirects callers to the active one. All metadata changes go through it, including quorum changes, because
-each entry is computed from the image that the previous entry produces.
+each log entry is computed from the metadata that results from the previous entry.
 """
 
 from __future__ import annotations
@@ -29,14 +30,17 @@ CONFIRM_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Committed(Generic[R]):
-    """A command's result, and the metadata log index from which the metadata reflects that result."""
+    """A command's result, and the metadata log index that a reader must reach to see the command's effect."""
 
     answer: R
     index: int
 
 
 class Controller:
-    """Executes commands in arrival order. `on_latency` receives the duration of each commit in seconds."""
+    """Executes metadata commands, such as creating a topic, in arrival order.
+
+    `planner` is the thread for slow commands. `on_latency` receives the duration of each commit in seconds.
+    """
 
     def __init__(
         self,
@@ -60,9 +64,7 @@ class Controller:
         return self._images.committed
 
     def exclusion(self) -> StreamkeepError | None:
-        """Return an error if this coordinator has not joined a cluster or was removed from it, or
-        else None.
-        """
+        """Return an error if this coordinator has not joined a cluster or was removed, and None otherwise."""
         if not self._consensus.is_initialized:
             return NotInitializedError("this coordinator belongs to no cluster yet")
         if self._consensus.removed:
@@ -70,7 +72,10 @@ class Controller:
         return None
 
     def refusal(self) -> StreamkeepError:
-        """Return the error for a request that needs the active coordinator, with its address if known."""
+        """Return the error with which to reject a request that only the active coordinator can serve.
+
+        The error includes the active coordinator's address if that is known.
+        """
         if (error := self.exclusion()) is not None:
             return error
         address = self._consensus.active_address

@@ -1,4 +1,4 @@
-"""The composition root, which builds a coordinator's components and starts and stops them in order."""
+"""Builds a coordinator's components, and starts and stops them in order."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _logger = logging.getLogger(__name__)
 
 MIN_HEARTBEATS_PER_TIMEOUT = 4
 HAND_OVER_S = 0.5
-"""How long a stopping coordinator waits for the leadership transfer, which normally takes far less."""
+"""How long a stopping coordinator waits to transfer Raft leadership. A transfer is normally much faster."""
 MIN_BROKER_HEARTBEATS_PER_TIMEOUT = 2
 ALONE_S = 2.0
 """How long `start` waits for a cluster's only voter to become active."""
@@ -175,7 +175,7 @@ class Coordinator:
     async def stop(self) -> None:
         """Shut down: transfer Raft leadership, close open streams, and finish the requests in flight.
 
-        The streams end with an error, but their brokers are not fenced.
+        Broker sessions end with an error, but the brokers are not fenced.
         """
         self._is_stopping = True
         if self._participation is not None:

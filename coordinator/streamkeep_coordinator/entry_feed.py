@@ -57,10 +57,10 @@ class EntryFeed:
         self._wake()
 
     def after(self, index: int) -> list[MetadataEntry] | None:
-        """Return the entries after `index` that fit in one response, or None if they have been dropped.
+        """Return the entries after `index` that fit in one response, or None if they are no longer buffered.
 
-        The list is empty if this coordinator has nothing after `index` yet. A watcher can be ahead of this
-        coordinator, but only by committed entries, so this coordinator will catch up.
+        The list is empty if this coordinator has nothing after `index` yet. That includes the case of a
+        watcher that has received newer committed entries from another coordinator.
         """
         first = self.committed_index - len(self._entries) + 1
         if index + 1 < first:

@@ -1,9 +1,10 @@
-"""The committed metadata image and, on the active coordinator, the proposed image.
+"""Holds the committed cluster metadata and, on the active coordinator, the metadata with pending changes.
 
-Every coordinator applies committed entries. The active one runs commands against the *proposed* image, which
-includes every entry proposed so far, so that many commands can share a commit. Readers see the *committed*
-image. Uncommitted proposals are dropped when the coordinator stops being active. If its successor commits
-them, they are applied like any other entry.
+An *image* is the immutable cluster metadata as of one log index. Every coordinator applies committed entries
+to its *committed* image, which readers see. The active coordinator runs commands against the *proposed*
+image, which includes every entry proposed so far, so that a command need not wait for earlier ones to commit.
+Uncommitted proposals are dropped when the coordinator stops being active. If its successor commits them, they
+are applied like any other entry.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from streamkeep_proto.v1.metadata_pb2 import MetadataEntry
 class Images:
     """Holds the committed metadata image and, on the active coordinator, the image with pending proposals.
 
-    `recovered` and `term` are the image and its Raft term at startup. Entries that are committed later are
-    also added to `feed`, for watchers.
+    `recovered` and `term` are the image at startup and the Raft term of its last entry. Entries that are
+    committed later are also added to `feed`, from which they are streamed to brokers.
     """
 
     def __init__(self, recovered: ClusterImage, term: int) -> None:

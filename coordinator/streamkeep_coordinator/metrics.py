@@ -1,4 +1,4 @@
-"""The coordinator's Prometheus metrics. Values that exist elsewhere are read at scrape time."""
+"""The coordinator's Prometheus metrics. Values that it already tracks are read at scrape time."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Recovers a coordinator's identity, snapshot image and log from its data directory at startup.
+"""Recovers a coordinator's identity, metadata snapshot and log from its data directory at startup.
 
-A damaged directory is never repaired by guessing. Its files are quarantined for the operator, and the
-coordinator starts with a new directory id and waits for the other members to re-add it.
+A damaged directory is never repaired by guessing. Its files are quarantined: moved to a subdirectory for the
+operator to inspect. The coordinator then starts empty, with a new directory id, and waits for the other
+members to add it to the quorum again.
 """
 
 from __future__ import annotations
@@ -42,10 +43,10 @@ class Found:
 
 
 def recover(disk: Disk, directory: DataDirectory, coordinator_id: int) -> Found:
-    """Return the durable state, quarantining the directory if it is damaged.
+    """Return the state stored in the data directory, or an empty state after moving damaged files aside.
 
-    Raises DataDirectoryError if the directory cannot be used at all, or UnsupportedFeatureError if a newer
-    version wrote it.
+    Raises DataDirectoryError if the directory cannot be used at all, or UnsupportedFeatureError if its
+    feature level is one that this version does not support.
     """
     try:
         return _read(disk, directory.path, directory.open(coordinator_id))
@@ -60,9 +61,10 @@ def recover(disk: Disk, directory: DataDirectory, coordinator_id: int) -> Found:
 
 
 def may_create_cluster(disk: Disk, path: Path) -> bool:
-    """Return False if the directory holds quarantined data that belonged to a cluster, and True otherwise.
+    """Return whether a coordinator with this data directory may create a new cluster automatically.
 
-    A coordinator that has lost its data must not automatically start a new, empty cluster.
+    It may not if the directory holds damaged files that were moved aside and may have belonged to a cluster,
+    because that cluster may still exist.
     """
     damaged = [name for name in disk.list_directory(path) if name.startswith(_DAMAGED)]
     return all(_was_unformatted(disk, path / name / IDENTITY) for name in damaged)
@@ -85,7 +87,7 @@ def _read(disk: Disk, path: Path, identity: Identity, trouble: str = "") -> Foun
     _check_cluster(identity, image, found, path)
     log = RaftLog(image.index, term, image.quorum, found.entries)
     if log.quorum is None and hard_state.vote == identity.coordinator_id:
-        check_feature_level(1)  # at level 1 the log has no quorum record
+        check_feature_level(1)  # a voter whose log has no quorum record is at feature level 1
     return Found(
         identity=identity,
         storage=storage,
@@ -107,13 +109,12 @@ def _image(found: Recovered) -> tuple[ClusterImage, int]:
 
 
 def _check_cluster(identity: Identity, image: ClusterImage, found: Recovered, path: Path) -> None:
-    """Raise DataDirectoryError if the log and the identity belong to different clusters.
+    """Raise DataDirectoryError if the log and the identity file belong to different clusters.
 
-    Their checksums are valid, so this means that files from two directories were mixed. A log's first entry
-    identifies its cluster.
+    Both have passed their checksums by now, so a mismatch means that files from two directories were mixed.
     """
     cluster_id = image.cluster_id
-    if not cluster_id and found.entries and found.entries[0].index == 1:
+    if not cluster_id and found.entries and found.entries[0].index == 1:  # the first entry names the cluster
         records = MetadataEntry.FromString(found.entries[0].data).records
         cluster_id = next((each.cluster.cluster_id for each in records if each.HasField("cluster")), "")
     if cluster_id not in ("", identity.cluster_id):

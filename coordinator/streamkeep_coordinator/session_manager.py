@@ -23,7 +23,9 @@ from streamkeep_coordinator.sessions import TICK_S, Sessions, SessionTimes
 FENCE_RETRY_S = 0.2
 
 TOPICS_AT_A_TIME = 500
-"""The number of topics per command (about 50 ms of work) when a broker is fenced or shuts down."""
+"""The number of topics whose leaders are moved by one metadata command (about 50 ms of work) when a broker is
+fenced or shuts down.
+"""
 
 REPLICAS_IN_A_SHORT_COMMAND = 1_000
 
@@ -69,7 +71,7 @@ class SessionManager:
         self._tasks = BackgroundTasks("fencing brokers", on_failure)
 
     def start(self) -> None:
-        """Start the session timer, and give unfenced brokers time to register."""
+        """Start checking for expired sessions, and give the unfenced brokers time to reconnect."""
         for broker in self._controller.image.brokers.values():
             if not broker.fenced:
                 self.sessions.await_broker(
@@ -126,7 +128,8 @@ class SessionManager:
             stream.end(TimedOutError(f"the session of broker {broker_id} timed out: no heartbeat arrived"))
 
     def topics_in_pieces(self, broker_id: int) -> list[list[bytes]]:
-        """Split the ids of a broker's topics into batches. Without topics, there is one empty batch.
+        """Split the ids of the topics that have replicas on a broker into batches. There is always at least
+        one.
 
         Leaders are re-elected one batch at a time, because one huge metadata change would stall the quorum.
         """
@@ -136,8 +139,9 @@ class SessionManager:
         ]
 
     async def execute_for(self, command: Command[R], broker_id: int) -> Committed[R]:
-        """Execute a command that may change all of a broker's partitions, on another thread if there are
-        many.
+        """Execute a metadata command that may change all of a broker's partitions.
+
+        The command runs on another thread if the broker has many replicas.
         """
         replicas = self._controller.image.replica_counts.get(broker_id, 0)
         return await self._controller.execute(command, is_long=replicas > REPLICAS_IN_A_SHORT_COMMAND)
@@ -163,7 +167,7 @@ class SessionManager:
     async def _reelect_before_fencing(self, broker_id: int, broker_epoch: int) -> bool:
         """Move leadership off a broker and remove it from ISRs, in batches of topics, before it is fenced.
 
-        Returns False if the broker reconnects meanwhile.
+        Returns False if the broker reconnects in the meantime.
         """
         # The fencing command itself handles the last batch.
         for topic_ids in self.topics_in_pieces(broker_id)[:-1]:

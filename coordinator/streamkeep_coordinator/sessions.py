@@ -1,4 +1,4 @@
-"""Tracks broker liveness on the active coordinator and decides when to fence. This module is pure.
+"""Tracks broker liveness on the active coordinator and decides when to fence a broker.
 
 A broken stream only suggests a failure, whereas a missed deadline confirms it:
 
@@ -16,9 +16,10 @@ more, though never less than `reopen_s` in total. These three durations are fiel
 A broker that registers again has proved that it is alive: it is not fenced while its registration is being
 committed, and then has another `timeout_s`.
 
-A coordinator that loses contact with all its brokers should transfer leadership before it fences them.
+A coordinator that loses contact with all its brokers should transfer Raft leadership before it fences them.
 
-All times are in seconds of running time, which stands still while the coordinator cannot receive heartbeats.
+All times are in seconds, from a clock that stands still while the coordinator is suspended or blocked and so
+cannot receive heartbeats. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -33,9 +34,10 @@ TICK_S = 0.05
 """The interval at which `tick` must be called."""
 
 SLOW_DISK_S = 2.0
-"""How long a broker's disk still counts as slow after the last report of slowness.
+"""How long a broker's disk still counts as slow after the broker last reported that it was.
 
-Disks that were slow together do not recover at the same instant. This delay avoids blaming the last one.
+Disks that became slow together do not recover at the same instant. Without this delay, the last one to
+recover would look like the only faulty disk, and its replicas would lose leadership.
 """
 
 
@@ -66,7 +68,11 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class SessionTimes:
-    """The session timing settings and their defaults."""
+    """The timeouts of broker sessions, with their defaults.
+
+    A broker is fenced `timeout_s` after its last heartbeat, or `grace_s` after its stream breaks. After a
+    change of active coordinator, it has at least `reopen_s` to reconnect.
+    """
 
     timeout_s: float = 3.0
     grace_s: float = 0.3
@@ -116,7 +122,7 @@ class Sessions:
             raise BrokerIdInUseError(f"another process with broker id {broker_id} is alive")
 
     def registration_began(self, broker_id: int, incarnation_id: bytes, now: float) -> Session | None:
-        """Record that a broker's registration has begun, so that its session does not expire meanwhile.
+        """Record that a broker's registration has begun, so that its session cannot expire during the commit.
 
         Returns the existing session of this broker process, if any. The caller must later pass that session
         to `registration_ended`.
@@ -169,7 +175,7 @@ class Sessions:
         return 2 * sum(now - each.slow_disk_at <= SLOW_DISK_S for each in others) > len(others)
 
     def broke(self, broker_id: int, stream: int, now: float) -> None:
-        """Record that the stream ended without a controlled shutdown."""
+        """Record that a broker's stream has ended without a controlled shutdown."""
         if self.is_current(broker_id, stream):
             session = self._sessions[broker_id]
             session.state = State.BROKEN

@@ -1,7 +1,7 @@
-"""Takes snapshots of the committed image in the background, and compacts the log.
+"""Takes snapshots of the committed metadata in the background, and drops the log entries that they cover.
 
-The image is immutable, so a snapshot can be written in small steps between other work. A trailing window of
-entries stays in the log for followers that lag slightly.
+The metadata image is immutable, so a snapshot can be written in small steps between other work. The last
+`TRAILING_ENTRIES` entries stay in the log, so that a follower that lags slightly does not need a snapshot.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ TRAILING_ENTRIES = 1_000
 
 
 def snapshot_chunks(image: ClusterImage, term: int) -> Iterator[MetadataSnapshot]:
-    """Yield the image as one or more messages of bounded size."""
+    """Yield the cluster metadata as one or more snapshot messages of at most `CHUNK_RECORDS` records."""
     records = to_records(image)
     chunk = list(islice(records, CHUNK_RECORDS))
     while True:
@@ -71,9 +71,7 @@ class Snapshotter:
         self._task: asyncio.Task[None] | None = None
 
     def committed(self, entry: MetadataEntry, size: int) -> None:  # noqa: ARG002 - a listener of commits
-        """Count a committed entry, and start a snapshot if enough have accumulated since the last
-        snapshot.
-        """
+        """Count a committed entry, and start a snapshot if enough have accumulated since the last one."""
         self._entries += 1
         self._bytes += size
         if self._entries >= self._after_entries or self._bytes >= SNAPSHOT_AFTER_BYTES:

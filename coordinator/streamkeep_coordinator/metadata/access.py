@@ -44,8 +44,8 @@ from streamkeep_proto.v1.metadata_pb2 import AclRecord, MetadataRecord, UserReco
 def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
     """Create, update or delete a user.
 
-    Retrying a creation succeeds. An update replaces the credentials for both SCRAM mechanisms, so omitting
-    SCRAM-SHA-512 deletes it.
+    Repeating the request that created a user succeeds. An update replaces the credentials for both SCRAM
+    mechanisms, so an update without SCRAM-SHA-512 credentials deletes the existing ones.
     """
     check_level(image, SECURITY_FEATURE_LEVEL, "a user")
     name, verifier = request.user.name, ScramVerifier.from_record(request.user)
@@ -137,7 +137,7 @@ def _topic_warnings(image: ClusterImage, acls: Iterable[Acl]) -> Iterator[str]:
     }
     if not patterns:
         return
-    # One string, so that each pattern costs a search and not a loop over all topics.
+    # Join the names, so that each pattern costs one string search instead of a loop over all topics.
     names = "\n".join(["", *image.topic_ids, ""])
     lowered = names.lower()
     for name, is_prefix in sorted(patterns):

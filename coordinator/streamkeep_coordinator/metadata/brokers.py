@@ -1,7 +1,6 @@
-"""Commands for registered brokers: fencing, directory reports, controlled shutdown and producer ids.
+"""Commands for registered brokers: fencing, log directory reports, controlled shutdown and producer ids.
 
-Each command is a compare-and-set on the broker epoch, so a command about an earlier incarnation has no
-effect.
+Each command checks the broker epoch, so a command that was issued before the broker restarted has no effect.
 """
 
 from __future__ import annotations
@@ -88,7 +87,10 @@ def changed_registration(
     stalled: Collection[bytes],
     full: Collection[bytes],
 ) -> BrokerRecord | None:
-    """Return the broker's registration after a directory report, or None if it would not change."""
+    """Return the broker's registration, updated with the given offline, stalled and full log directories.
+
+    Returns None if the registration would not change.
+    """
     broker = current_broker(image, broker_id, broker_epoch)
     registration = _with_directories(broker.registration, offline)
     present = registration.directory_ids

@@ -31,7 +31,7 @@ from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, SettingRecord, Topi
 
 
 def delete_topics(image: ClusterImage, request: DeleteTopicsRequest) -> Decision[DeleteTopicsResponse]:
-    """Delete topics by name, then by id. Deleting a topic twice fails with UNKNOWN_TOPIC."""
+    """Delete the topics that the request lists by name or id. A topic listed twice fails the second time."""
     draft = Draft(image)
     outcomes = [outcome_of(name, partial(_delete_name, draft, name)) for name in request.names]
     outcomes += [outcome_of("", partial(_delete_id, draft, topic_id)) for topic_id in request.topic_ids]
@@ -41,7 +41,7 @@ def delete_topics(image: ClusterImage, request: DeleteTopicsRequest) -> Decision
 def alter_topic_settings(
     image: ClusterImage, request: AlterTopicSettingsRequest
 ) -> Decision[AlterTopicSettingsResponse]:
-    """Change settings, atomically per topic. Setting a value that is already set changes nothing."""
+    """Change topic settings, atomically per topic. Setting a value that is already set changes nothing."""
     draft = Draft(image)
     outcomes = [outcome_of(item.name, partial(_alter, draft, item)) for item in request.topics]
     return draft.decide(AlterTopicSettingsResponse(outcomes=outcomes), validate_only=request.validate_only)
@@ -92,7 +92,7 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
 
 
 def _check_durability(before: TopicImage, after: TopicImage) -> None:
-    """Refuse to switch a topic to durability=fsync while a replica that could become leader is offline."""
+    """Refuse to switch a topic to durability=fsync while a replica that could be elected is out of sync."""
     if is_flushed(before) or not is_flushed(after):
         return
     # An offline replica may have lost unflushed records in a power failure. Replicas of fsync topics are

@@ -13,9 +13,9 @@ from streamkeep_proto.v1.metadata_pb2 import (
 
 
 def create_cluster(cluster_id: str, quorum: QuorumRecord) -> Decision[None]:
-    """Return the first entry of a new cluster's log: the cluster id, feature level and quorum.
+    """Return the records of a new cluster's first log entry: the cluster id, feature level and quorum.
 
-    Applying it raises InconsistentMetadataError if the quorum has no voter or lists a member twice.
+    Applying them raises InconsistentMetadataError if the quorum has no voter or lists a member twice.
     """
     draft = Draft(ClusterImage())
     draft.write(

@@ -131,7 +131,7 @@ def _already_created(image: ClusterImage, name: str, chosen_id: bytes) -> TopicI
 
 
 def _new_id(draft: Draft, chosen_id: bytes) -> bytes:
-    """Return an id, based on `chosen_id`, that no earlier topic has had.
+    """Return a topic id that no earlier topic has had: the start of `chosen_id`, followed by the log index.
 
     A client may choose the same id again for a topic that it recreates. If the id were reused, a broker that
     missed the deletion would mistake the old topic's log for the new topic's.

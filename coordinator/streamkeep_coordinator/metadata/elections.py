@@ -95,16 +95,16 @@ class _View:
         return min(usable, key=lambda each: (self._trouble(each), self._place(each)), default=0)
 
     def best_of_any(self, known: Sequence[int]) -> int:
-        """Return the best replica for an unclean election.
+        """Return the broker to elect in an unclean election, or 0 if no replica can lead.
 
-        The replicas in `known` are preferred. If `known` is empty, those that were last in sync are
-        preferred.
+        The current ISR and ELR members (`known`) are preferred or, if there are none, the last ones.
         """
         return self.best(known or self._partition.last_members) or self.best(self._partition.replicas)
 
     def staying(self, with_data: Sequence[int]) -> tuple[int, ...]:
-        """Return the current ISR members that should remain in the ISR, given the state of their brokers and
-        disks.
+        """Return the ISR members that should remain in the ISR, given the state of their brokers and disks.
+
+        `with_data` lists the ISR and ELR members that still have all their data.
         """
         usable = [each for each in with_data if is_usable(self._image, self._partition, each)]
         trouble = {each: self._trouble(each) for each in usable}
@@ -153,8 +153,9 @@ def _after_a_crash(image: ClusterImage, partition: PartitionImage, known: tuple[
 
 
 def _without_members(partition: PartitionImage, known: tuple[int, ...]) -> LeaderAndIsr:
-    """Return a state with no leader, an empty ISR and an empty ELR.
+    """Return a partition state with no leader, an empty ISR and an empty ELR.
 
-    `known` lists the candidates for unclean recovery. If it is empty, they are derived from `partition`.
+    The former ISR and ELR members (`known`) become the candidates for unclean recovery. If there were none,
+    the partition keeps its previous candidates.
     """
     return LeaderAndIsr((), (), 0, known or _members(partition, partition.last_members))

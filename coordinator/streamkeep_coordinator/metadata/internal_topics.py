@@ -1,4 +1,4 @@
-"""Creates the internal topics that hold the cluster's own state, and adds replicas to them."""
+"""Creates the internal topics for consumer offsets and transactions, and adds replicas as brokers join."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 INTERNAL_REPLICAS = 3
-"""The target replication factor. A smaller cluster uses one replica per broker until more brokers join."""
+"""The replication factor that internal topics should reach.
+
+A smaller cluster uses one replica per broker until more brokers join.
+"""
 
 _NEEDED_BY = {OFFSETS_TOPIC: "a consumer group", TRANSACTIONS_TOPIC: "a transaction"}
 _SEGMENT_BYTES = MIB
@@ -53,9 +56,7 @@ def create_internal_topic(
 
 
 def lacking_replicas(image: ClusterImage) -> TopicImage | None:
-    """Return an internal topic that has too few replicas and for which more brokers are available,
-    or None.
-    """
+    """Return an internal topic that needs more replicas and can get them now, or None."""
     wanted = min(INTERNAL_REPLICAS, len(candidates(image)))
     for name in INTERNAL_TOPIC_LEVELS:
         topic = image.topic(name)
@@ -65,7 +66,7 @@ def lacking_replicas(image: ClusterImage) -> TopicImage | None:
 
 
 def add_replicas(image: ClusterImage, *, name: str) -> Decision[ReassignPartitionsResponse]:
-    """Raise a topic's replication factor to the number of available brokers, up to INTERNAL_REPLICAS."""
+    """Set a topic's replication factor to the number of available brokers, but at most INTERNAL_REPLICAS."""
     wanted = min(INTERNAL_REPLICAS, len(candidates(image)))
     plan = ReplicationFactorPlan(topic=name, replication_factor=wanted)
     return reassign_partitions(image, ReassignPartitionsRequest(replication_factor=plan))

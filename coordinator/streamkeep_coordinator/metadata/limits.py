@@ -14,10 +14,10 @@ MAX_REPLICATED_PER_REQUEST = 1_000
 """The maximum number of partitions in a broker's ISR proposal or replica report."""
 
 MAX_PLACEMENTS_PER_ENTRY = 10_000
-"""The maximum number of replicas that one log entry assigns to new directories."""
+"""The maximum number of partitions in which one metadata log entry replaces lost log directories."""
 
 MAX_ITEMS_PER_REQUEST = 1_000
-"""The maximum number of topics in one request."""
+"""The maximum number of topics, partitions, groups, transactional ids or ACLs in one admin request."""
 
 MAX_BROKERS = 1_000
 

@@ -17,20 +17,21 @@ def is_usable(image: ClusterImage, partition: PartitionImage, broker_id: int) ->
 
 
 def is_stalled(image: ClusterImage, partition: PartitionImage, broker_id: int) -> bool:
-    """Return whether flushes in the replica's directory are taking too long."""
+    """Return whether the partition's log directory on this broker is stalled: its flushes take too long."""
     directory_id = partition.directory_of(broker_id)
     return directory_id is not None and image.brokers[broker_id].is_stalled(directory_id)
 
 
 def is_full(image: ClusterImage, partition: PartitionImage, broker_id: int) -> bool:
-    """Return whether the replica's directory is out of space."""
+    """Return whether the partition's log directory on this broker is out of space."""
     directory_id = partition.directory_of(broker_id)
     return directory_id is not None and image.brokers[broker_id].is_full(directory_id)
 
 
 def is_good(image: ClusterImage, partition: PartitionImage, broker_id: int) -> bool:
-    """Return whether the replica's broker is live, and its log directory exists and is neither stalled nor
-    full.
+    """Return whether the broker is live, and its log directory for the partition is online and healthy.
+
+    A directory that is stalled or full is not healthy.
     """
     return (
         is_usable(image, partition, broker_id)

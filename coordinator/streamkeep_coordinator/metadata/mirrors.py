@@ -52,7 +52,7 @@ so that the log can still grow from there.
 MAX_GENERATION = 2**32 - 1
 
 MAX_ENTRY_BYTES = 2 << 20
-"""The maximum total size of the mirroring states that one request writes, as they share one log entry."""
+"""The maximum total size of the mirroring records that one request writes. They must fit in one log entry."""
 
 _NEXT_STATES = {
     TOPIC_WRITABLE: {TOPIC_WRITABLE, TOPIC_FROZEN},
@@ -113,9 +113,10 @@ def new_mirror(
 
 
 def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
-    """Return the metadata records that keep this cluster's producer ids apart from other clusters' ids.
+    """Return the metadata records that move this cluster's next producer id far from other clusters' ids.
 
-    The list is empty if that has already been done, or if the feature level is too low for mirroring.
+    A producer that fails over to another cluster could otherwise share its id with a producer there. The list
+    is empty if the id has already been moved, or if the feature level is too low for mirroring.
     """
     if image.feature_level < MIRROR_FEATURE_LEVEL or image.next_producer_id >= OWN_PRODUCER_IDS.start:
         return []
@@ -125,10 +126,11 @@ def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
 
 
 def check_may_change(topic: TopicImage, mirror_version: int) -> None:
-    """Check that the caller may add partitions to the topic or change its mirrored settings.
+    """Check that the caller may add partitions to the topic, or change settings that mirroring copies.
 
     Ordinary callers pass 0 as `mirror_version`, and get ReadOnlyTopicError if the topic is read-only. The
-    mirroring process passes a real version, and gets StaleMirrorVersionError if it is outdated.
+    mirroring process passes the version of the topic's mirroring state that it last saw, and gets
+    StaleMirrorVersionError if the state has changed since.
     """
     if mirror_version:
         _check_version(topic, mirror_version)

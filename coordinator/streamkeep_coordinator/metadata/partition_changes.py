@@ -29,9 +29,10 @@ class Change(NamedTuple):
 
 
 def partition_change_records(topic_id: bytes, changes: Sequence[Change]) -> Iterator[MetadataRecord]:
-    """Yield the metadata record for one topic's leader and ISR changes, which must be sorted.
+    """Yield the metadata record for one topic's leader and ISR changes, or nothing if there are no changes.
 
-    Every change increments its partition's epoch, even if the leader and ISR stay the same.
+    `changes` must be sorted by partition. Every change increments its partition's epoch, even if the leader
+    and ISR stay the same.
     """
     if changes:
         yield MetadataRecord(partition_changes=_columns(topic_id, changes))

@@ -21,8 +21,9 @@ def register_broker(image: ClusterImage, request: RegisterBroker) -> Decision[in
 
     A restarted broker (a new incarnation) starts fenced and loses all leadership. A broker that merely
     reconnects keeps its epoch and fenced state. The caller must ensure that no other incarnation is alive.
-    Replicas leave the ISR and ELR if their directory is lost, or if the machine crashed and their topic does
-    not use fsync.
+
+    The broker's replicas leave the ISR and ELR if their log directory is lost, or if the machine crashed and
+    their topic does not have durability=fsync.
     """
     _check(image, request)
     known = image.brokers.get(request.broker_id)

@@ -1,4 +1,4 @@
-"""The topic settings that the metadata state machine reads. They are defined in streamkeep_common."""
+"""Reads, checks and describes topic settings on the coordinator. streamkeep_common defines the settings."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _DEFAULTS = TOPIC_SETTINGS.defaults()
 
 
 def min_insync_replicas(topic: TopicImage) -> int:
-    """Return the topic's min_insync_replicas. `PartitionImage.required_isr` caps it at the replica count."""
+    """Return the topic's min_insync_replicas setting, which may exceed a partition's replica count."""
     return int(_value(topic, MIN_INSYNC_REPLICAS))
 
 
@@ -60,7 +60,10 @@ def all_settings(topic: TopicImage) -> list[TopicSetting]:
 
 
 def described_settings(settings: Mapping[str, str]) -> list[DescribedSetting]:
-    """Describe every topic setting with its value, origin and purpose, given the explicitly set values."""
+    """Describe every topic setting with its value, origin and purpose.
+
+    `settings` holds the values that were set explicitly. The other settings have their defaults.
+    """
     return [
         described(
             setting,

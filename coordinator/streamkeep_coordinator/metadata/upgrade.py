@@ -31,7 +31,7 @@ class Process(NamedTuple):
 
 
 def supported_feature_level(image: ClusterImage) -> int:
-    """Return the highest level that all registered brokers and quorum members support.
+    """Return the highest feature level that all registered brokers and coordinators support.
 
     Fenced brokers count, because they may return. The result is never below the current level.
     """
@@ -42,10 +42,11 @@ def supported_feature_level(image: ClusterImage) -> int:
 def upgrade_features(
     image: ClusterImage, request: UpgradeFeaturesRequest
 ) -> Decision[UpgradeFeaturesResponse]:
-    """Upgrade to the requested level, or to the highest supported one if the request has 0.
+    """Raise the cluster's feature level to the requested one, or to the highest supported one if that is 0.
 
     Requesting the current level succeeds and changes nothing. Raises UnsupportedFeatureError for a lower
-    level, or for one that some process does not support.
+    level, or for one that some process does not support. Raises TopicExistsError if a user's topic has a name
+    that the new level reserves for an internal topic.
     """
     level = request.level or supported_feature_level(image)
     draft = Draft(image)

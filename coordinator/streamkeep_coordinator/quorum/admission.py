@@ -1,7 +1,9 @@
-"""Decides whether to accept another coordinator's connection and its Raft messages. Pure.
+"""Decides whether to accept another coordinator's connection and its Raft messages.
 
 A connection starts with a *hello*, the message that identifies the sender. The Raft core treats an
 inconsistent message as a bug and stops the process, so such messages are rejected before they reach it.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from streamkeep_proto.v1.metadata_pb2 import QuorumRecord
 from streamkeep_proto.v1.raft_pb2 import AppendRequest, RaftHello, RaftMessage, RaftRefusal, SnapshotHeader
 
 MAX_NUMBER = 2**62
-"""The maximum term or index. It is well below 2**64, so that they can still be incremented."""
+"""The highest Raft term or log index accepted from a peer. It is far below 2**64, so both can still grow."""
 
 _CLUSTER_ID = re.compile(r"[A-Za-z0-9_-]{22}")
 _ADDRESS = re.compile(r"\S+:\d{1,5}")
@@ -112,17 +114,19 @@ def check_hello(hello: RaftHello) -> None:
         and is_address(hello.address or "nowhere:0")
     )
     if not is_complete:
-        raise InvalidRequestError("a stream between coordinators must begin with a complete hello")
+        raise InvalidRequestError(
+            "a stream between coordinators must begin with a hello message that fully identifies the sender"
+        )
 
 
 def check_message(message: RaftMessage) -> None:
     """Raise InvalidRequestError if a Raft message is one that no correct coordinator could have sent."""
     if not message.HasField("body"):
-        raise InvalidRequestError("expected a Raft message after the hello")
+        raise InvalidRequestError("expected a Raft message after the stream's first (hello) message")
     if message.HasField("snapshot_received"):
         raise InvalidRequestError("snapshots must be sent with InstallSnapshot")
     if not 1 <= message.term <= MAX_NUMBER:
-        raise InvalidRequestError(f"invalid term {message.term}")
+        raise InvalidRequestError(f"the Raft message has the invalid term {message.term}")
     if message.HasField("append_request"):
         _check_append(message.append_request, message.term)
 

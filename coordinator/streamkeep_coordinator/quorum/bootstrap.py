@@ -88,7 +88,7 @@ class Bootstrap:
         return await self._formatter.create_cluster(sorted(found, key=lambda member: member.coordinator_id))
 
     async def wait_for_cluster(self, members: Sequence[tuple[int, str]]) -> None:
-        """Wait until this coordinator belongs to a cluster.
+        """Wait until this coordinator belongs to a cluster. `members` holds (id, address) pairs in id order.
 
         The member with the lowest id creates the cluster as soon as all members respond and none belongs to
         one. The others wait to be contacted.

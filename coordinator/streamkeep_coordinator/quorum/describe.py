@@ -1,4 +1,4 @@
-"""Builds the responses that describe the quorum and this coordinator. This module is pure."""
+"""Builds the responses that describe the quorum and this coordinator. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ from streamkeep_proto.v1.raft_pb2 import (
 def describe_quorum(
     driver: Driver, local: LocalCoordinator, troubles: Mapping[int, str], election_ticks: int
 ) -> DescribeQuorumResponse:
-    """Describe the quorum as this coordinator sees it. `troubles` maps coordinator ids to error messages."""
+    """Describe the quorum as this coordinator sees it.
+
+    `troubles` holds, by coordinator id, the reason why a member rejects this coordinator's Raft messages.
+    """
     status = driver.node.status()
     response = DescribeQuorumResponse(
         cluster_id=local.identity.cluster_id,

@@ -1,4 +1,8 @@
-"""Implements `Consensus` with Raft: proposals, reads and activation. `raft_loop` runs the core."""
+"""Implements the `Consensus` interface with Raft.
+
+The driver proposes entries, applies the committed ones, confirms linearizable reads, and tells the state
+machine when this coordinator becomes or stops being active. The `raft_loop` module runs the Raft node itself.
+"""
 
 from __future__ import annotations
 
@@ -109,10 +113,10 @@ class Applier:
 
 
 class Driver:
-    """Connects the Raft core to the state machine.
+    """Connects the Raft core to the metadata state machine, and implements `Consensus` for the controller.
 
-    `applied_index` is the index of the image at startup, and `tick_s` is the interval between Raft ticks.
-    `on_failure` is called at most once, with a fatal error.
+    `applied_index` is the log index of the snapshot that was loaded at startup, and `tick_s` is the interval
+    between Raft ticks. `on_failure` is called at most once, with a fatal error.
     """
 
     def __init__(
@@ -273,7 +277,8 @@ class Driver:
     def may_tick(self) -> bool:
         """Return whether Raft's timers should run.
 
-        A coordinator that is removed or has no cluster must not campaign.
+        They do not run on a coordinator that was removed or has no cluster, because it must not start an
+        election.
         """
         self._reads.tick()
         return self.is_initialized and not self.removed
@@ -324,7 +329,9 @@ class Driver:
     def _deactivate(self) -> None:
         assert self._machine is not None, "the driver has not been started"
         self._active_term = 0
-        log = self.node.log  # committed, durable entries are applied soon; others may wait for the disk
+        # Keep only the waiters of committed, durable entries, which are applied soon. The other entries may
+        # be lost, or be held up by a hung disk.
+        log = self.node.log
         self._waiters.fail(after=min(log.committed_index, log.stable_index))
         self._machine.deactivate()
         _logger.info("coordinator %d is no longer active", self._local.id)
@@ -378,13 +385,19 @@ class Driver:
 
 
 class CommitWaiters:
-    """Futures that complete when their entry is applied, or fail when its outcome becomes unknown."""
+    """The callers that wait for a proposed log entry to be committed.
+
+    Each has a future that completes when its entry is applied, or fails if the entry may have been lost.
+    """
 
     def __init__(self) -> None:
         self._waiting: dict[int, list[tuple[int, asyncio.Future[None]]]] = {}
 
     def wait(self, index: int, term: int) -> asyncio.Future[None]:
-        """Return a future for this entry. It fails with UnavailableError if the entry may have been lost."""
+        """Return a future that completes when the entry with this index and term is applied.
+
+        The future fails with UnavailableError if the entry may have been lost.
+        """
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting.setdefault(index, []).append((term, future))
         return future

@@ -75,7 +75,7 @@ class Formatter:
         """Create a cluster and return its id. Raises InvalidQuorumChangeError if there already is one.
 
         The first log entry is written before the cluster id is stored in the identity file. After a crash in
-        between, the directory belongs to no cluster, and that entry is discarded.
+        between, the directory belongs to no cluster, and the next startup moves its files aside.
         """
         return await self._run_to_end(partial(self._create_cluster, members))
 

@@ -21,7 +21,7 @@ from streamkeep_proto.v1.raft_pb2 import RaftEnvelope, RaftHello, RaftMessage, R
 
 RECONNECT = RetryPolicy(first_wait_ms=50, max_wait_ms=500)
 LASTED_S = 1.0
-"""The backoff is reset after a stream that stayed open this long."""
+"""How long a stream must stay open for the reconnect backoff to be reset."""
 MAX_QUEUED_MESSAGES = 1_000
 MAX_QUEUED_BYTES = 48 * MIB
 

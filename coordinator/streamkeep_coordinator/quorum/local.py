@@ -13,13 +13,17 @@ _logger = logging.getLogger(__name__)
 
 
 class LocalCoordinator:
-    """This coordinator's own state. `identity` changes once, when the directory joins a cluster."""
+    """This coordinator's identity, address and standing in the quorum.
+
+    `identity` changes once, when the data directory joins a cluster. `trouble` describes any damage found in
+    the directory at startup. `removed` says why this coordinator was removed from the quorum, if it was.
+    """
 
     def __init__(self, identity: Identity, address: str, *, trouble: str = "") -> None:
         self.identity = identity
         self.address = address
         self.listeners: tuple[ListenerAddress, ...] = ()
-        """The listeners in addition to `address`."""
+        """This coordinator's additional listeners, besides the main one at `address`."""
         self.trouble = trouble
         self.removed = ""
 
@@ -33,7 +37,7 @@ class LocalCoordinator:
 
     @property
     def is_formatted(self) -> bool:
-        """Whether the directory belongs to a cluster."""
+        """Whether this coordinator's data directory belongs to a cluster."""
         return bool(self.identity.cluster_id)
 
     def note_removed(self, reason: str) -> None:
@@ -49,7 +53,7 @@ class LocalCoordinator:
         self.removed = ""
 
     def member(self, *, voter: bool) -> QuorumMember:
-        """Return this coordinator's quorum record."""
+        """Return this coordinator's entry for the quorum's list of members."""
         return QuorumMember(
             coordinator_id=self.id,
             directory_id=self.directory_id,

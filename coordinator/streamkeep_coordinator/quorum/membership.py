@@ -1,8 +1,11 @@
-"""Decides the next automatic quorum change from the active coordinator's view. This module is pure.
+"""Decides which automatic change the active coordinator should make next to the quorum's members.
 
 Changes are made one at a time, the most urgent first, because Raft rejects a second change until the first is
-committed. If a coordinator's disk was wiped, one change replaces the old member with a learner that has the
-new data directory (Raft thesis 4.2.1). A later change promotes that learner once it has caught up.
+committed. If a coordinator's disk was wiped, one change replaces the old member with a learner (a non-voting
+member) that has the new data directory (Raft thesis 4.2.1). A later change promotes that learner once it has
+caught up.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -17,7 +20,8 @@ from streamkeep_proto.v1.metadata_pb2 import QuorumMember, QuorumRecord
 from streamkeep_proto.v1.raft_pb2 import RaftHello
 
 PROMOTION_LAG = 100
-"""The maximum lag, in entries, at which a learner is promoted. This allows for entries in flight."""
+"""How many log entries a learner may lag and still be promoted to voter. This allows for entries in flight.
+"""
 
 REPLACE_AFTER_TIMEOUTS = 2
 """How many election timeouts a member's old data directory must be silent before a new one may replace it."""
@@ -58,7 +62,10 @@ def with_learner(quorum: QuorumRecord, member: QuorumMember) -> QuorumRecord:
 
 
 def without(quorum: QuorumRecord, coordinator_id: int) -> QuorumRecord:
-    """Drop a member from the quorum. Raises InvalidQuorumChangeError if unknown or the last voter."""
+    """Return the quorum without this member.
+
+    Raises InvalidQuorumChangeError if the coordinator is not a member, or is the last voter.
+    """
     staying = [each for each in quorum.members if each.coordinator_id != coordinator_id]
     if len(staying) == len(quorum.members):
         raise InvalidQuorumChangeError(f"coordinator {coordinator_id} is not a member")

@@ -1,7 +1,7 @@
-"""Makes quorum changes, both on an operator's request and automatically on the active coordinator.
+"""Changes the quorum's members, both on an operator's request and automatically on the active coordinator.
 
-`membership` decides on automatic changes. Changes are made one at a time and, like all proposals, go through
-the controller.
+The `membership` module decides on the automatic changes. Changes are made one at a time and, like all
+metadata changes, go through the controller.
 """
 
 from __future__ import annotations

@@ -47,9 +47,9 @@ class Participation:
     def retry_in_background(self, clock: Clock) -> None:
         """Start checking in the background whether this coordinator has caught up, retrying until it has.
 
-        All clients are rejected until the check has succeeded once, and the check needs a working quorum.
-        Running it early lets this coordinator serve clients even if the quorum is lost before the first one
-        arrives.
+        A secured coordinator rejects clients until the check has succeeded once, because its users and ACLs
+        may be outdated. The check needs a working quorum, so running it early lets this coordinator serve
+        clients even if the quorum is lost before the first client arrives.
         """
 
         async def read_until_done() -> None:

@@ -1,4 +1,4 @@
-"""Tracks each peer coordinator's latest hello (its identity), and why it last rejected this coordinator."""
+"""Tracks the identity that each other coordinator last reported, and why it last rejected this one."""
 
 from __future__ import annotations
 

@@ -26,8 +26,9 @@ class RaftOutput(Protocol):
         ...
 
     def send_snapshot(self, coordinator_id: int, term: int) -> None:
-        """Send that member a snapshot, as leader of that term, and report the outcome to
-        `Driver.snapshot_sent`.
+        """Send a snapshot to a member, as the leader of `term`.
+
+        The outcome must be reported to `Driver.snapshot_sent`.
         """
         ...
 
@@ -40,7 +41,7 @@ class RaftOutput(Protocol):
         ...
 
     def quorum_changed(self, quorum: QuorumRecord | None) -> None:
-        """Called when the latest quorum in the log changes."""
+        """Called when the quorum's membership changes in the log, even before the change is committed."""
         ...
 
     def tick(self) -> None:
@@ -76,7 +77,7 @@ class CoreOwner(Protocol):
 
 
 class RaftLoop:
-    """Owns the Raft core and ticks it every `tick_s` seconds."""
+    """Runs a Raft node: ticks it every `tick_s` seconds, and passes its messages and writes to `output`."""
 
     def __init__(
         self, node: RaftNode, owner: CoreOwner, output: RaftOutput, clock: Clock, *, tick_s: float
@@ -123,7 +124,7 @@ class RaftLoop:
         """Notify the loop's owner that the Raft state may have changed, and schedule the core's pending work.
 
         The owner is notified synchronously, because a coordinator that has lost leadership must stop making
-        decisions at once.
+        decisions immediately.
         """
         self._owner.core_changed()
         self.pump_soon()

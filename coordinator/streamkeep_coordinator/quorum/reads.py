@@ -1,6 +1,6 @@
 """Batches linearizable reads, and completes them using Raft's ReadIndex protocol (Raft thesis 6.4).
 
-One ReadIndex request is in flight at a time, and all reads that arrive meanwhile share the next one. A
+One ReadIndex request is in flight at a time, and all reads that arrive in the meantime share the next one. A
 request can be lost, so an unanswered one is retried. A late response to the original request is still
 accepted, because over a slow network every response may arrive after the retry.
 """

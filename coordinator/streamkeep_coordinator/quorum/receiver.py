@@ -32,7 +32,7 @@ InstallHandler = Callable[[ServerStream[SnapshotChunk, SnapshotInstalled]], Awai
 
 
 class PeerHandler(Protocol):
-    """Handles the messages that the receiver has validated."""
+    """Handles the Raft messages from other coordinators that `RaftReceiver` has accepted."""
 
     def committed_quorum(self) -> tuple[QuorumRecord | None, int]:
         """Return the latest quorum known to be committed, and the index of its entry."""
@@ -107,8 +107,9 @@ class RaftReceiver:
             stream.reschedule(asyncio.get_running_loop().time())
 
     async def accept_hello(self, hello: RaftHello) -> None:
-        """Accept the coordinator that identified itself with this message, or raise the reason for rejecting
-        it.
+        """Accept the coordinator that identified itself with `hello`, or raise the reason for rejecting it.
+
+        If this coordinator belongs to no cluster yet, it joins the sender's cluster.
         """
         if self._check(hello) is Admission.JOIN:
             await self._handler.join(hello.cluster_id, hello.cluster_epoch)
@@ -145,7 +146,9 @@ class RaftReceiver:
             message = envelope.message
             check_message(message)
             if (message.sender, message.sender_directory_id) != peer:
-                raise InvalidRequestError("the message's sender does not match the stream's hello")
+                raise InvalidRequestError(
+                    "the Raft message's sender is not the coordinator that opened the stream"
+                )
             self._handler.step(message)
 
     def _is_still_in(self, hello: RaftHello) -> bool:

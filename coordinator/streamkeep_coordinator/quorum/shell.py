@@ -92,7 +92,7 @@ class Dependencies:
 
 
 def listed(quorum: QuorumRecord | None, coordinator_id: int) -> QuorumMember | None:
-    """Return the member with this id, or None."""
+    """Return the quorum member with this id, or None."""
     members = () if quorum is None else quorum.members
     return next((each for each in members if each.coordinator_id == coordinator_id), None)
 
@@ -100,7 +100,8 @@ def listed(quorum: QuorumRecord | None, coordinator_id: int) -> QuorumMember | N
 class OwnMembership:
     """Detects that this coordinator has been removed from the quorum.
 
-    Signs of removal are ignored while a leader is in contact, because later log entries may undo the removal.
+    The evidence is a log entry that drops it, or a peer that rejects it as removed. Both are ignored while a
+    leader is in contact, because later log entries may add this coordinator back.
     """
 
     def __init__(
@@ -118,7 +119,10 @@ class OwnMembership:
         self._was_member = False
 
     def quorum_changed(self, quorum: QuorumRecord | None) -> None:
-        """Handle a change of the latest quorum in the log."""
+        """Note whether the latest quorum lists this coordinator.
+
+        If it does, and this coordinator has no address to advertise, the listed address is used.
+        """
         own = listed(quorum, self._local.id)
         if own is not None and own.directory_id == self._local.directory_id:
             self._was_member = True
@@ -186,9 +190,10 @@ class QuorumShell:
         return self._receiver.service()
 
     def start(self, machine: StateMachine, execute: Execute, initial_members: InitialMembers) -> None:
-        """Join the quorum. `execute` is `Controller.execute`.
+        """Start the Raft node and automatic membership changes. `execute` is `Controller.execute`.
 
-        Without initial members, a new coordinator waits until a cluster adds it.
+        A coordinator that belongs to no cluster forms one with `initial_members`. If there are none, it waits
+        until an existing cluster adds it.
         """
         self._machine = machine
         self.driver.start(machine)
@@ -379,7 +384,7 @@ class QuorumShell:
 
 
 def _carry_out(storage: Storage, write: Write, arrived: Arrived | None) -> None:
-    """Make a Raft write durable. This function blocks."""
+    """Write a received snapshot, log entries and Raft state to disk, and block until they are durable."""
     if arrived is not None:
         storage.install(arrived.file)
     storage.write(hard_state=write.hard_state, truncate_from=write.truncate_from, entries=write.entries)

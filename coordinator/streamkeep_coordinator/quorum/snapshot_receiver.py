@@ -39,9 +39,7 @@ Stream = ServerStream[SnapshotChunk, SnapshotInstalled]
 
 
 class Arrived(NamedTuple):
-    """A snapshot received from the leader: its file, which is durable but not yet installed, and its
-    metadata.
-    """
+    """A snapshot received from the leader: its durable but not yet installed file, and the metadata in it."""
 
     id: SnapshotId
     file: ReceivedSnapshot
@@ -109,7 +107,7 @@ class SnapshotReceiver:
 
     async def _alone(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         while self._receiving is not None and not self._receiving.done():
-            await self.close()  # loop, because another waiting stream may have started by now
+            await self.close()  # check again afterwards: another waiting transfer may have started
         task = self._receiving = asyncio.create_task(work())
         try:
             await task
@@ -149,7 +147,7 @@ class SnapshotReceiver:
         builder.add(chunk.snapshot.records)
 
     def _offer(self, arrived: Arrived, header: SnapshotHeader) -> None:
-        """Pass a received snapshot to the Raft core, which decides at once whether it replaces the log."""
+        """Pass a received snapshot to the Raft core, and keep it if the core decides to replace its log."""
         self._step(
             RaftMessage(
                 sender=header.hello.coordinator_id,
@@ -178,6 +176,4 @@ class SnapshotReceiver:
 
 def _note_failure(discarded: asyncio.Future[None]) -> None:
     if not discarded.cancelled() and (error := discarded.exception()) is not None:
-        _logger.warning(
-            "could not delete a partial snapshot; the next snapshot or restart will remove it: %s", error
-        )
+        _logger.warning("could not delete a partial snapshot; the next restart will remove it: %s", error)

@@ -1,6 +1,6 @@
-"""Sends snapshots to members that need entries which have been compacted.
+"""Sends a metadata snapshot to a quorum member that needs log entries which the leader no longer has.
 
-A snapshot is built from the in-memory image, which is immutable and at least as new as any snapshot file.
+A snapshot is built from the in-memory metadata, which is immutable and at least as new as any snapshot file.
 """
 
 from __future__ import annotations

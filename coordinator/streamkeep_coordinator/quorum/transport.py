@@ -1,4 +1,4 @@
-"""Maintains links to the other members of the latest quorum, and tracks when each last sent a message."""
+"""Maintains the connections to the other coordinators, and tracks when each last sent a message."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ class Transport:
             self._link()
 
     def send(self, message: RaftMessage) -> None:
-        """Send a message if there is a link to its receiver. Delivery is not guaranteed."""
+        """Send a Raft message if there is a connection to its receiver. Delivery is not guaranteed."""
         link = self._links.get((message.receiver, message.receiver_directory_id))
         if link is not None:
             link.send(message)
@@ -134,7 +134,7 @@ class Transport:
         await asyncio.gather(*(link.close() for link in links.values()), *self._closing)
 
     def hello_to(self, member: QuorumMember) -> RaftHello:
-        """Return the first message of a stream to this member."""
+        """Return the first message of a stream to `member`, with which this coordinator identifies itself."""
         return self._local.hello(member, self._peers.committed_quorum()[1])
 
     def _link(self) -> None:

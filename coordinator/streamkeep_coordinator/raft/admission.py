@@ -1,9 +1,10 @@
 """Checks a Raft message's receiver, sender and term before it is handled (Raft thesis 3.3).
 
-A newer term is adopted, except from a pre-vote, or from a candidate while the leader is alive (4.2.3).
+This node adopts a newer term from a message, with two exceptions: pre-votes never change the term, and a
+candidate is ignored while the current leader is alive (4.2.3).
 
-A message with an older term gets a response that carries this node's term. This makes an outdated leader step
-down. Without it, this node could neither follow that leader nor win an election against it.
+A message with an older term gets a response that carries this node's term, which makes an outdated leader
+step down. Without that response, this node could neither follow that leader nor win an election against it.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ def _is_impostor(core: Core, message: RaftMessage) -> bool:
     if core.members.lists(message.sender, message.sender_directory_id):
         return False
     # A non-member may be a real leader whose addition has not reached this node yet, but a real leader never
-    # contradicts this node's state. Such a contradiction from a member stops the process instead.
+    # contradicts this node's state. (If a member contradicts it, that is a bug, and the process stops.)
     log = core.log
     is_rival = message.term == core.term and core.leader not in (0, message.sender)
     drops_committed = any(

@@ -23,16 +23,16 @@ from streamkeep_proto.v1.raft_pb2 import RaftMessage
 MakeNoOp = Callable[[int, int], bytes]
 
 PROMPT_TERMS = 2
-"""The number of consecutive elections before the election timeout starts to grow.
+"""How many consecutive terms may pass without a commit before the election timeout starts to grow.
 
-One split vote does not mean that the machines are slow.
+The timeout does not grow immediately, because one split vote does not mean that the machines are slow.
 """
 
 MAX_DOUBLINGS = 4
 
 
 class Core:
-    """The state of one node. `leadership` is set if and only if the role is LEADER."""
+    """The state of one Raft node. `leadership` is set if and only if the role is LEADER."""
 
     def __init__(
         self,
@@ -89,9 +89,9 @@ class Core:
     def may_campaign(self) -> bool:
         """Whether this node may start an election.
 
-        A voter may. So may a removed voter until it knows that its removal is committed, because it may be
-        the only node that has the latest entries (Raft thesis 4.2.2). A learner, a node with an empty data
-        directory, and a node with a hung disk may not.
+        A voter may start one. A removed voter may too, until it knows that its removal is committed, because
+        it may be the only node that has the latest entries (Raft thesis 4.2.2). A learner, a node with an
+        empty data directory, and a node with a hung disk may not.
         """
         if self.disk_hangs:
             return False
@@ -106,10 +106,11 @@ class Core:
     def backoff(self) -> int:
         """The factor by which this node extends its election timeout.
 
-        The timeout doubles with each term in which nothing was committed. An election needs two disk writes
-        and several messages in a row. On a machine where those take longer than a fixed timeout, each
-        election would be interrupted by the next one, forever. A network partition does not increase the
-        factor, because pre-vote keeps an isolated node from starting new terms.
+        After `PROMPT_TERMS` terms in which nothing was committed, the factor doubles with each further one,
+        up to `MAX_DOUBLINGS` times. An election needs two disk writes and several messages in a row. On a
+        machine where those take longer than a fixed timeout, each election would be interrupted by the next
+        one, forever. A network partition does not increase the factor, because pre-vote keeps an isolated
+        node from starting new terms.
         """
         committed_term = self.log.term_at(self.log.committed_index) or 0
         fruitless_terms = self.term - max(committed_term, self._term_at_start)
@@ -131,7 +132,7 @@ class Core:
         return silent_ticks < self.config.election_ticks
 
     def refresh_members(self) -> None:
-        """Adopt the latest quorum in the log, which takes effect immediately (Raft thesis 4.1)."""
+        """Adopt the latest membership in the log, even if it is not committed yet (Raft thesis 4.1)."""
         self.members = Members(self.log.quorum)
         if self.leadership is not None:
             self._refresh_progress(self.leadership)

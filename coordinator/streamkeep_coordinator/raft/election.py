@@ -54,7 +54,10 @@ def own_vote_is_durable(core: Core) -> None:
 
 
 def on_timeout_now(core: Core, message: RaftMessage) -> None:
-    """Campaign immediately (Raft thesis 3.10). A pre-vote would fail, because the old leader is alive."""
+    """Start an election immediately, because the leader is transferring leadership here (Raft thesis 3.10).
+
+    The pre-vote is skipped: it would fail, because the old leader is alive.
+    """
     core.follow(message)
     if core.may_campaign:
         campaign(core, Event.TIMEOUT_NOW, is_transfer=True)

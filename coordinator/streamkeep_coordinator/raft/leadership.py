@@ -38,7 +38,7 @@ class Leadership:
     uncommitted_bytes: int = 0
     """The size of this term's uncommitted proposals, excluding the no-op."""
     round_number: int = 0
-    """The sequence number of the latest round of heartbeats, in which one is sent to every follower."""
+    """The sequence number of the latest heartbeats. Every follower gets one heartbeat with each number."""
     waiting_reads: list[Reader] = field(default_factory=list)
     """Linearizable reads that are waiting for the next round of heartbeats to be sent."""
     read_batches: deque[ReadBatch] = field(default_factory=deque)

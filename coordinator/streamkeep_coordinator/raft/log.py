@@ -1,9 +1,9 @@
-"""The in-memory log, which holds the entries after the last snapshot and tracks which of them are durable.
+"""The in-memory Raft log, which holds the uncompacted entries and tracks which of them are durable.
 
-The base is the last entry that the snapshot covers. Of the compacted entries, the log remembers only the
-base's index and term, and the latest quorum (membership configuration). A quorum takes effect when its entry
-is appended, and is undone if that entry is truncated (Raft thesis 4.1). The log knows nothing about roles,
-peers or messages.
+The *base* is the last entry that was compacted, and is covered by a snapshot. Of the compacted entries, the
+log remembers only the base's index and term, and the latest quorum (membership configuration). A quorum takes
+effect when its entry is appended, and is undone if that entry is truncated (Raft thesis 4.1). The log knows
+nothing about roles, peers or messages.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class RaftLog:
         return self._entries[index - self.base_index - 1]
 
     def size(self, index: int) -> int:
-        """Return the size in bytes of the entry at `index`."""
+        """Return the size in bytes of the entry at `index`, including `ENTRY_OVERHEAD_BYTES`."""
         return self._sizes[index - self.base_index - 1]
 
     def slice(self, first: int, last: int, max_bytes: int | None = None) -> list[RaftEntry]:

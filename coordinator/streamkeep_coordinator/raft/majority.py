@@ -17,8 +17,9 @@ def majority(voters: int) -> int:
 
 
 def reached_by_majority(values: Iterable[int]) -> int:
-    """Return the highest value that a majority has reached, given one value per voter, or 0 without
-    voters.
+    """Return the highest value that a majority of voters has reached, or 0 if there are no voters.
+
+    `values` has one value per voter. For example, match indexes of 5, 7 and 9 give 7.
     """
     ordered = sorted(values)
     return ordered[(len(ordered) - 1) // 2] if ordered else 0

@@ -144,10 +144,10 @@ class RaftNode:
         return proposals.propose(self._core, data, quorum)
 
     def read(self, context: int) -> None:
-        """Request the index that must be applied before a read is linearizable.
+        """Request the index that must be applied before a read is linearizable (ReadIndex).
 
-        The result appears in `Ready.reads`. The request can be lost, so the caller must time out and retry
-        with a new context. Raises NotLeaderError if no leader is known.
+        The result appears in `Ready.reads` with the request id `context`. The request can be lost, so the
+        caller must time out and retry with a new id. Raises NotLeaderError if no leader is known.
         """
         reads.read(self._core, context)
 
@@ -182,7 +182,7 @@ class RaftNode:
         return ready
 
     def advance(self, write: Write) -> None:
-        """Report that the write is durable."""
+        """Report that `write`, which `ready` returned, is now durable."""
         assert write is self._write
         self._write = None
         core = self._core
@@ -198,7 +198,8 @@ class RaftNode:
     def _next_write(self) -> Write | None:
         """Return the next disk write: all unwritten state, and the messages to send once it is durable.
 
-        If there is nothing to write, return None and release those messages immediately.
+        Returns None if a write is in progress, or if there is nothing to write. In the second case, the
+        messages are sent immediately.
         """
         if self._write is not None:
             return None

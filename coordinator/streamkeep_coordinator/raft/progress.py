@@ -34,9 +34,7 @@ class Progress:
     """The follower's log is durable and matches the leader's up to this index."""
     state: ProgressState = ProgressState.PROBE
     is_waiting: bool = False
-    """Whether sending is paused, in state PROBE, until the follower answers an append, snapshot or
-    heartbeat.
-    """
+    """Whether the leader, in state PROBE, must wait for a response from the follower before it sends more."""
     is_stalled: bool = False
     """Whether the follower, in state REPLICATE, acknowledges heartbeats but not appends.
 

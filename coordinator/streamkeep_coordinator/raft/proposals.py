@@ -66,7 +66,7 @@ def _reserve_uncommitted(core: Core, leadership: Leadership, size: int) -> None:
 
 
 def _check_quorum_change(core: Core, quorum: QuorumRecord) -> None:
-    """Validate a quorum change (thesis 4.1).
+    """Raise QuorumChangeError unless the leader may change the membership to `quorum` now (Raft thesis 4.1).
 
     As in Ongaro's 2015 correction to the thesis, the leader must first have committed an entry in its term.
     """

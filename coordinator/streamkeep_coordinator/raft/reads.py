@@ -1,11 +1,13 @@
 """ReadIndex: linearizable reads without a log entry (Raft thesis 6.4).
 
 Any node can ask the leader for a read index, and serves the read once it has applied the log up to that
-index. The read index is the leader's commit index when it sends a round of heartbeats. It becomes valid once
-a majority has acknowledged that round or a later one. All reads that arrived before the round share it. A new
-leader does not know the commit index until it has committed an entry in its own term, so reads wait until
-then. Responses from earlier terms are filtered out before they reach this module. A reader retries if it gets
-no response in time.
+index. The read index is the leader's commit index at the time when it next sends a heartbeat to every
+follower (a *round*). The index becomes valid once a majority has acknowledged that round or a later one. All
+reads that arrived before the round share it.
+
+A new leader does not know the commit index until it has committed an entry in its own term, so reads wait
+until then. Responses from earlier terms are filtered out before they reach this module. A reader retries if
+it gets no response in time.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ def read(core: Core, context: int) -> None:
 
 
 def tick(core: Core) -> None:
-    """Drop forwarded reads after two election timeouts, when the request or response must have been lost."""
+    """Forget the reads forwarded to the leader that have had no response for two election timeouts."""
     if core.forwarded_reads:
         limit = 2 * core.config.election_ticks
         core.forwarded_reads = {
@@ -37,7 +39,7 @@ def tick(core: Core) -> None:
 
 
 def on_read_request(core: Core, message: RaftMessage) -> None:
-    """Queue a forwarded read. A non-leader ignores it, and the reader retries with the new leader."""
+    """Queue a read that a follower forwarded. If this node no longer leads, the follower must retry."""
     if core.leadership is not None:
         reader = Reader(message.sender, message.sender_directory_id, message.read_request.context)
         core.leadership.waiting_reads.append(reader)

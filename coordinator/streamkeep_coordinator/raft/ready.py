@@ -14,8 +14,9 @@ from streamkeep_proto.v1.raft_pb2 import RaftEntry, RaftMessage, SnapshotReceive
 class Write:
     """One disk write that the Raft node asks its caller to make.
 
-    Make the changes durable in field order, then send `messages` and call `RaftNode.advance`. A crash may
-    keep only the first changes, which is safe because none of the messages has been sent yet.
+    Make the changes durable in the order of the fields below, then send `messages` and call
+    `RaftNode.advance`. After a crash, only the first changes may be on disk, which is safe because none of
+    the messages has been sent yet.
     """
 
     snapshot: SnapshotReceived | None = None
@@ -44,7 +45,8 @@ class Ready:
     committed: list[RaftEntry] = field(default_factory=list)
     """Committed entries to apply in order. All of them are durable locally."""
     reads: list[tuple[int, int]] = field(default_factory=list)
-    """Confirmed reads as (context, index) pairs. Each is linearizable once its index is applied."""
+    """Confirmed reads as (request id, index) pairs. Each may be served once the log is applied to its index.
+    """
     snapshots: list[int] = field(default_factory=list)
     """Peers that need the latest snapshot. Report each outcome with `snapshot_sent`."""
 

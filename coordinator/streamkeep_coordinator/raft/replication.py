@@ -18,7 +18,7 @@ from streamkeep_coordinator.raft.roles import Event
 from streamkeep_proto.v1.raft_pb2 import AppendRequest, Heartbeat, RaftMessage
 
 MAX_EXCUSED_TIMEOUTS = 16
-"""The most extra time, in election timeouts, that a leader with a usually slow disk gets for a write."""
+"""Limits the extra time, in election timeouts, that a leader with a slow disk may wait for a write."""
 
 
 def tick(core: Core, leadership: Leadership) -> None:
@@ -120,13 +120,14 @@ def _has_active_quorum(core: Core) -> bool:
 def _may_await_write(core: Core, leadership: Leadership) -> bool:
     """Return whether this node may stay leader while its disk write is pending.
 
-    If the write takes far too long, this first tries to transfer leadership, and later returns False.
+    Once the write is overdue, this starts a leadership transfer. One election timeout later, it returns
+    False.
     """
     others = (leadership.progress[voter] for voter in core.members.voters if voter != core.id)
     if all(progress.match_index <= core.log.stable_index for progress in others):
         core.usual_write_ticks = max(core.usual_write_ticks, core.write_ticks)
-    # A hung disk gives no error, so a write is overdue after an election timeout. It gets longer if writes
-    # are usually slow, because a transfer does not help when all disks are slow.
+    # A hung disk gives no error, so a write counts as overdue after an election timeout. More time is allowed
+    # if writes are usually slow, because transferring leadership does not help when all disks are slow.
     timeout_ticks = core.config.election_ticks
     excused_ticks = min(3 * core.usual_write_ticks, MAX_EXCUSED_TIMEOUTS * timeout_ticks)
     overdue_ticks = core.write_ticks - timeout_ticks - excused_ticks

@@ -1,7 +1,7 @@
 """The Raft roles and the events that change them (Raft thesis figure 3.3, plus the pre-vote of 9.6).
 
-Every role change goes through this table, which is also the source of the state diagram in the documentation.
-The behaviour of each role is defined elsewhere.
+Every role change goes through the `TRANSITIONS` table, which is also the source of the state diagram in the
+documentation. The behaviour of each role is defined elsewhere.
 """
 
 from __future__ import annotations

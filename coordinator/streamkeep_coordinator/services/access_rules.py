@@ -51,7 +51,8 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     TopicInfo,
 )
 
-# Reads are filtered after the handler's read barrier, so they see every ACL that was acknowledged before.
+# Responses to reads are filtered after the handler has run. The handler waits for the latest metadata, so the
+# filter applies every ACL change that was acknowledged before the request.
 
 
 async def _get_metadata(caller: Caller, request: GetMetadataRequest, proceed: Proceed) -> GetMetadataResponse:
@@ -123,9 +124,7 @@ def _hide_named(caller: Caller, topics: Iterable[Any]) -> None:
 
 
 def _hide_load(brokers: Iterable[BrokerInfo]) -> None:
-    """Clear the brokers' replica and leader counts, because they include topics that the caller may
-    not see.
-    """
+    """Clear the brokers' replica and leader counts, which include topics that the caller may not see."""
     for broker in brokers:
         broker.replicas = broker.leaders = 0
 
@@ -143,9 +142,9 @@ def _check_alter_user(caller: Caller, request: AlterUserRequest) -> Refusal:
 
 
 def _check_initialize(caller: Caller, _request: object) -> Refusal:
-    """Authorize cluster creation.
+    """Authorize a request to create a cluster.
 
-    Coordinators may call it too, because they forward the request to each other.
+    Coordinators are always allowed, because they forward such requests to each other.
     """
     return None if caller.info.is_coordinator else caller.check(ALTER, CLUSTER)
 

@@ -84,7 +84,7 @@ TopicsResponse = TypeVar(
 )
 
 PARTITIONS_PER_COMMAND = 1_000
-"""The most partitions that a command creates on the event loop, which takes about 100 ms.
+"""The maximum number of partitions (about 100 ms of work) that one command creates on the event loop.
 
 A command that creates more runs on another thread.
 """

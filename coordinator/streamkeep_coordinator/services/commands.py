@@ -1,4 +1,4 @@
-"""Executes a command and returns any error in the response's `error` field."""
+"""Executes a metadata command for an RPC handler, and returns any error in the response's `error` field."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ R = TypeVar("R")
 
 
 async def answer(controller: Controller, command: Command[R], response: Callable[..., R]) -> R:
-    """Return the command's result, or a `response` that holds its error."""
+    """Execute a metadata command and return its response, or `response(error=...)` if the command fails."""
     try:
         return (await controller.execute(command)).answer
     except StreamkeepError as error:

@@ -1,4 +1,4 @@
-"""Converts the metadata image into the messages of the metadata and admin services."""
+"""Converts the cluster metadata into the response messages of the metadata and admin services."""
 
 from __future__ import annotations
 
@@ -56,10 +56,12 @@ class Describer:
 
 
 async def collect(described: Iterable[D], partitions: Callable[[D], int]) -> list[D]:
-    """Collect a lazy iterable into a list, periodically yielding to the event loop.
+    """Collect lazily built topic descriptions into a list, periodically yielding to the event loop.
 
-    Describing a large cluster takes a second, and a coordinator that is silent for that long is presumed
-    dead. Raises RpcError(INVALID_ARGUMENT) if the items have more partitions in total than a cluster may
+    `partitions` returns the number of partitions in one description. Yielding matters because describing a
+    large cluster takes a second, and a coordinator that is silent for that long is presumed dead.
+
+    Raises RpcError(INVALID_ARGUMENT) if the descriptions have more partitions in total than a cluster may
     have. Without that limit, a request that names a large topic many times could exhaust memory.
     """
     collected: list[D] = []

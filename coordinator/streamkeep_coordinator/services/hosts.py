@@ -86,7 +86,8 @@ class HostsService:
             return image, topic, stale
         if not existing_only:
             return *await self._create(name), False
-        if stale:  # A consumer would conclude that its group has no offsets.
+        # Stale metadata may lack a topic that exists. A consumer would conclude that it has no offsets.
+        if stale:
             raise NoQuorumError(f"without a quorum this coordinator cannot tell whether {name} exists")
         return image, None, False
 

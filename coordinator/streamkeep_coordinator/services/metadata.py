@@ -1,4 +1,4 @@
-"""MetadataService, which serves topics, leaders, addresses and the committed log on every coordinator."""
+"""MetadataService, with which any coordinator serves topics, leaders, addresses and the metadata log."""
 
 from __future__ import annotations
 
@@ -38,7 +38,8 @@ and the margin allows for a late timer.
 """
 
 FROM_NOTHING = -1
-"""The log position that forces a snapshot, for a watcher whose copy of the metadata is obsolete."""
+"""A log index before any entry. Streaming from it starts with a snapshot, which replaces obsolete metadata.
+"""
 
 
 class MetadataService:
@@ -86,9 +87,10 @@ class MetadataService:
             await stream.send(WatchResponse(error=to_proto(error)))
 
     def _first_cursor(self, request: WatchRequest) -> int:
-        """Return the log index at which to start streaming.
+        """Return the log index after which to start streaming.
 
-        Raises ClusterMismatchError if the caller belongs to another cluster.
+        Raises ClusterMismatchError if the caller belongs to another cluster, or has seen a newer cluster
+        epoch.
         """
         self._check_may_serve()
         cluster_id = self._images.committed.cluster_id
@@ -106,7 +108,10 @@ class MetadataService:
             raise error
 
     async def _follow(self, stream: ServerStream[WatchRequest, WatchResponse], cursor: int) -> None:
-        """Send entries until the stream breaks. Raises StreamkeepError if serving must stop."""
+        """Send the log entries after the index `cursor`, as they are committed, until the stream breaks.
+
+        Raises StreamkeepError if this coordinator is stopping or is removed from the quorum.
+        """
         feed = self._images.feed
         while True:
             self._check_may_serve()
@@ -133,9 +138,10 @@ class MetadataService:
 
 
 async def _send(stream: ServerStream[WatchRequest, WatchResponse], response: WatchResponse) -> None:
-    """Send metadata to a watcher, leaving out password verifiers unless it is an authenticated broker.
+    """Send metadata on a stream, leaving out user records unless the caller is an authenticated broker.
 
-    This applies even on a listener that does not require authentication.
+    User records hold password verifiers, so they are withheld even on a listener that does not require
+    authentication.
     """
     if not stream.info.is_broker:
         for record in chain(response.snapshot.records, *(entry.records for entry in response.entries)):

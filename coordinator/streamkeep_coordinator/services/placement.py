@@ -52,7 +52,7 @@ class PlacementService:
     async def reassign_partitions(
         self, request: ReassignPartitionsRequest, _info: CallInfo
     ) -> ReassignPartitionsResponse:
-        """Start partition reassignments.
+        """Start or cancel partition reassignments.
 
         Unless the request only validates, each successful outcome includes the metadata log index of the
         change.

@@ -1,4 +1,7 @@
-"""Rejects quorum changes that are impossible or unsafe given the members' state. This module is pure."""
+"""Rejects quorum changes that are impossible or unsafe given the members' state.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,8 +18,9 @@ from streamkeep_proto.v1.raft_pb2 import (
 )
 
 MAX_MEMBERS = 7
-"""The most coordinators in a quorum. Every change waits for a majority, so more members would add latency and
-little safety.
+"""The maximum number of coordinators in a quorum.
+
+Every metadata change waits for a majority, so more members would add latency and little safety.
 """
 
 
@@ -34,7 +38,10 @@ def check_members(members: Sequence[CoordinatorAddress]) -> None:
 
 
 def check_add(view: DescribeQuorumResponse, coordinator: CoordinatorAddress) -> None:
-    """Validate a new member. Raises InvalidRequestError or InvalidQuorumChangeError."""
+    """Check that a coordinator may join the quorum.
+
+    Raises InvalidRequestError or InvalidQuorumChangeError if it may not.
+    """
     _check_form(coordinator)
     for member in view.members:
         if member.coordinator_id == coordinator.coordinator_id:
@@ -51,7 +58,10 @@ def check_add(view: DescribeQuorumResponse, coordinator: CoordinatorAddress) -> 
 
 
 def check_remove(view: DescribeQuorumResponse, coordinator_id: int) -> None:
-    """Validate a removal. Raises InvalidQuorumChangeError if no majority of voters would be reachable."""
+    """Check that a coordinator may be removed from the quorum.
+
+    Raises InvalidQuorumChangeError if it is not a member, or if no reachable majority of voters would remain.
+    """
     member = _member(view, coordinator_id)
     if not member.voter:
         return
@@ -69,7 +79,10 @@ def check_remove(view: DescribeQuorumResponse, coordinator_id: int) -> None:
 
 
 def check_transfer(view: DescribeQuorumResponse, coordinator_id: int) -> None:
-    """Validate a transfer target (0 selects the most up-to-date voter). Raises InvalidQuorumChangeError."""
+    """Check that leadership may be transferred to this coordinator (0 selects the most up-to-date voter).
+
+    Raises InvalidQuorumChangeError unless it is a reachable voter.
+    """
     if not coordinator_id:
         return
     member = _member(view, coordinator_id)

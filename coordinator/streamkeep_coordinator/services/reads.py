@@ -1,8 +1,9 @@
-"""Provides the image for a read, at the consistency level that the read needs.
+"""Provides the cluster metadata for a read request, at the consistency level that the request needs.
 
-A coordinator serves reads from its applied state. After a `read_barrier`, that state includes everything
-committed before the request arrived, on any coordinator. Clients that are looking up leaders and addresses
-cannot wait for a lost quorum, so they get the last known state, marked as stale.
+A coordinator serves reads from the metadata that it has applied. After a `read_barrier`, that metadata
+includes everything that was committed before the request arrived, even on a standby coordinator. Clients that
+are looking up leaders and addresses cannot wait for a lost quorum, so they get the last known metadata,
+marked as stale.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ class Reads:
         self._consensus = consensus
 
     async def linearizable(self) -> ClusterImage:
-        """Return an image that includes everything committed before the call.
+        """Return the cluster metadata, including everything that was committed before the call.
 
-        Raises NoQuorumError after 2 s without confirmation, NotInitializedError or RemovedError.
+        Raises NoQuorumError if a majority does not confirm the read within 2 s. Raises NotInitializedError or
+        RemovedError if this coordinator is not in a quorum.
         """
         if (error := self._controller.exclusion()) is not None:
             raise error

@@ -16,7 +16,8 @@ Q = TypeVar("Q", bound=Message)
 P = TypeVar("P", bound=Message)
 
 MAX_ECHO = 4_096
-"""The maximum length of a name, valid or not, that a response repeats."""
+"""The maximum length of a name in a request. Responses repeat even invalid names, so this bounds their size.
+"""
 
 FIRST_MESSAGE_TIMEOUT_S = 3.0
 """How long to wait for the first request before closing a stream."""
@@ -34,9 +35,9 @@ async def first_message(stream: ServerStream[Q, P]) -> Q | None:
 
 
 def check_cluster_epoch(seen: int, own: int) -> None:
-    """Raise ClusterMismatchError if the caller has seen a newer cluster epoch.
+    """Raise ClusterMismatchError if the caller has seen a newer cluster epoch than this coordinator's own.
 
-    The cluster has then been recovered by force, and this coordinator's metadata is obsolete.
+    An operator has then replaced the quorum by force, and this coordinator's metadata is obsolete.
     """
     if seen > own:
         raise ClusterMismatchError(
@@ -46,16 +47,19 @@ def check_cluster_epoch(seen: int, own: int) -> None:
 
 
 def check_topics(topics: Sequence[str | bytes]) -> None:
-    """Raise RpcError(INVALID_ARGUMENT) if a request has too many topics or a name that is too long."""
+    """Raise RpcError(INVALID_ARGUMENT) if a request lists too many names or ids, or one that is too long.
+
+    Despite its name, this also checks lists of groups and transactional ids.
+    """
     if len(topics) > MAX_ITEMS_PER_REQUEST:
         raise RpcError(
             Status.INVALID_ARGUMENT,
-            f"the request lists {len(topics)} topic names or ids, but the limit is {MAX_ITEMS_PER_REQUEST}: "
+            f"the request lists {len(topics)} names or ids, but the limit is {MAX_ITEMS_PER_REQUEST}: "
             "split it into several requests",
         )
     longest = max(map(len, topics), default=0)
     if longest > MAX_ECHO:
         raise RpcError(
             Status.INVALID_ARGUMENT,
-            f"the request has a topic name of {longest} characters, which is too long",
+            f"the request has a name or id of {longest} characters, which is too long",
         )

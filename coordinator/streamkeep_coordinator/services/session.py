@@ -215,8 +215,8 @@ class SessionService:
         try:
             session_manager.sessions.check_may_register(register.broker_id, register.incarnation_id)
         except BrokerIdInUseError:
-            # This error makes the broker exit, so it must not come from outdated sessions. Check with a
-            # majority that this coordinator is still the active one.
+            # This error makes the broker exit, so it must not be based on the outdated sessions of a replaced
+            # coordinator. Check with a majority that this coordinator is still the active one.
             await self._controller.confirm()
             check_cluster(self._controller.image, register)  # prefer the cluster mismatch error
             raise

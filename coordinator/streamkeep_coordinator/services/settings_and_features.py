@@ -26,8 +26,9 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 SETTINGS_COST = 20
-"""The cost of describing one topic's settings, as the number of partitions that take as long to describe. It
-determines how often a large response yields to the event loop.
+"""Describing one topic's settings takes about as long as describing this many partitions.
+
+The number determines how often building a large response yields to the event loop.
 """
 
 

@@ -1,7 +1,7 @@
-"""Manages the data directory's lock and the identity of the coordinator and its cluster.
+"""Manages a coordinator's data directory: its lock, and the file that identifies its owner and cluster.
 
-A directory is *unformatted* until `format` writes a cluster id into it; until then it has neither voted nor
-acknowledged anything. Its `directory_id` is chosen at creation and never reused.
+A directory is *unformatted* until `format` writes a cluster id into it. Until then, its coordinator has
+neither voted nor acknowledged any log entry. The `directory_id` is chosen at creation and never reused.
 
 A damaged directory is abandoned as a whole: `quarantine` moves its files into a `damaged-<n>` subdirectory.
 The identity file moves first, so after a crash midway the directory still counts as damaged.
@@ -93,7 +93,10 @@ class DataDirectory:
         return self._write(replace(self._identity, cluster_epoch=cluster_epoch))
 
     def quarantine(self, reason: str) -> Identity:
-        """Move all files into `damaged-<n>`, record the reason and return a new, unformatted identity."""
+        """Move all files into a `damaged-<n>` subdirectory, along with a file that records `reason`.
+
+        Returns the emptied directory's new identity, which has a new directory id and no cluster id.
+        """
         assert self._lock is not None, "the directory is not locked"
         names = [name for name in self._disk.list_directory(self.path) if not _KEPT.fullmatch(name)]
         target = self._new_damaged_directory(reason)

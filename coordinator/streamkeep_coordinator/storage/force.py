@@ -1,11 +1,11 @@
-"""Forced recovery, which turns one coordinator's directory into a single-voter cluster while it is offline.
+"""Forced recovery, which makes a stopped coordinator the only voter of its cluster by editing its files.
 
-Use it when a majority of the voters is permanently lost. All entries in the directory are treated as
-committed, although it may lack the latest changes and may contain entries that were never committed. The
+Use it when a majority of the voters is permanently lost. All entries in the coordinator's log are treated as
+committed, although the log may lack the latest changes and may contain entries that were never committed. The
 cluster keeps its id and gets a new epoch, so that former coordinators are rejected if they return.
 
 If the recovery is interrupted, run it again. The new epoch is saved first, so the other coordinators reject a
-half-recovered one.
+coordinator whose recovery is unfinished.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from streamkeep_proto.v1.raft_pb2 import RaftEntry
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ForcedRecovery:
-    """The result of a forced recovery or of its dry run."""
+    """The result of a forced recovery or of its dry run. `former` lists the replaced quorum's members."""
 
     cluster_id: str
     cluster_epoch: int
@@ -52,10 +52,10 @@ class ForcedRecovery:
 def recover_by_force(
     disk: Disk, path: Path, rng: Random, *, now_ms: int, address: str = "", dry_run: bool = False
 ) -> ForcedRecovery:
-    """Make this directory's coordinator the only voter in a new epoch. An empty `address` keeps the old one.
+    """Make the coordinator that owns this data directory the only voter, in a new cluster epoch.
 
-    Raises CannotRecoverError if the directory is unsuitable, CorruptFileError if it is damaged, or
-    DataDirectoryError if it is in use.
+    `address` is the coordinator's new address, or empty to keep the old one. Raises CannotRecoverError if the
+    directory is unsuitable, CorruptFileError if it is damaged, or DataDirectoryError if it is in use.
     """
     coordinator_id = _coordinator_id(disk, path)
     directory = DataDirectory(disk, path, rng)
@@ -75,7 +75,7 @@ def recover_by_force(
 
 
 def _coordinator_id(disk: Disk, path: Path) -> int:
-    """Read the coordinator id from a formatted directory, without creating any file in it."""
+    """Read the coordinator id from a data directory that belongs to a cluster, without creating any file."""
     file = path / IDENTITY
     if not disk.exists(file):
         raise CannotRecoverError(f"{path} is not a coordinator's data directory: it has no {IDENTITY}")
@@ -145,7 +145,7 @@ def _newest_quorum(identity: Identity, found: Recovered, path: Path) -> QuorumRe
             )
     if quorum is None:
         raise CannotRecoverError(
-            f"the log in {path} has no quorum record: it is empty, or comes from a single-coordinator cluster"
+            f"the log in {path} has no quorum record: it is empty, or was written at feature level 1"
         )
     return quorum
 

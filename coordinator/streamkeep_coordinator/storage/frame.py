@@ -44,7 +44,7 @@ HEADER_BYTES = _FIELDS.size + _CRC.size
 
 
 class FrameKind(IntEnum):
-    """The magic numbers, each of which appears on disk as four ASCII characters."""
+    """The kinds of frame. Each value is a magic number that appears on disk as four ASCII characters."""
 
     ENTRY = int.from_bytes(b"SWL1", "little")
     HARD_STATE = int.from_bytes(b"SWH1", "little")
@@ -178,5 +178,7 @@ def _read_header(data: bytes, position: int) -> tuple[FrameKind, int, int, int, 
     if magic not in _KINDS or crc32c(header[: _FIELDS.size]) != _CRC.unpack_from(header, _FIELDS.size)[0]:
         raise BadFrameError(position, "the frame's header is invalid or its checksum does not match")
     if length > MAX_PAYLOAD_BYTES:
-        raise BadFrameError(position, f"the frame claims {length} bytes")
+        raise BadFrameError(
+            position, f"the frame's header gives a length of {length} bytes, which is too large"
+        )
     return _KINDS[magic], length, index, term, durable, crc

@@ -1,4 +1,4 @@
-"""Raft's persistent state beside the log (Raft thesis 3.8): the current term, and the vote in it."""
+"""The Raft state that is stored with the log (Raft thesis 3.8): the term, the vote and the commit index."""
 
 from __future__ import annotations
 

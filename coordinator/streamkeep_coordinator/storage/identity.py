@@ -1,4 +1,4 @@
-"""The format of `identity.json`, which records the owner of a data directory. This module is pure.
+"""The format of `identity.json`, which records the owner of a data directory. This module performs no I/O.
 
 Format 2 has the fields format, coordinator_id, directory_id, cluster_id, cluster_epoch and checksum. The
 checksum is the CRC-32C of the other fields as canonical JSON. It is verified before any field is trusted, so
@@ -28,7 +28,10 @@ class UnknownFormatError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The owner of a data directory. `cluster_id` is empty while the directory is *unformatted*."""
+    """The coordinator and cluster that own a data directory.
+
+    `cluster_id` is empty until the coordinator joins a cluster.
+    """
 
     coordinator_id: int
     directory_id: bytes

@@ -41,7 +41,7 @@ MAX_FILE_BYTES = GIB
 
 
 class Kind(StrEnum):
-    """The kinds of item in a listing."""
+    """The kinds of item that inspecting a data directory can find: file contents, damage and torn writes."""
 
     IDENTITY = "identity"
     START = "start"

@@ -108,7 +108,7 @@ class LogScan:
                         start, frame.position, f"entry {frame.index} does not match {snapshot.file_name}"
                     )
                 yield frame
-        if self.last_term > self.hard_state.term:  # the segment has no START, or a write is torn
+        if self.last_term > self.hard_state.term:  # the log is in the old format, or its last write was torn
             self.hard_state = HardState(self.last_term, 0, self.hard_state.committed_index)
 
     def _join(self, start: Start) -> Start:
@@ -209,7 +209,9 @@ class LogScan:
         finally:
             file.close()
         if start.first != first:
-            raise CorruptFileError(path, 0, f"it begins with entry {start.first}")
+            raise CorruptFileError(
+                path, 0, f"its header says that it begins with entry {start.first}, not {first}"
+            )
         return start
 
     def _fail(self, start: Start, position: int, reason: str) -> None:

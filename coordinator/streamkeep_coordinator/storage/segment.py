@@ -1,4 +1,4 @@
-"""The names and header (START) frames of log segment files. This module is pure.
+"""The names and header (START) frames of log segment files. This module performs no I/O.
 
 A segment is named after the index of its first entry, and is created atomically (written to a temporary file,
 flushed and renamed). Its START frame records the preceding entry, the hard state at that time and the log's
@@ -47,7 +47,7 @@ class Start:
 
     @property
     def first(self) -> int:
-        """Index of the segment's first entry."""
+        """The index of the segment's first entry."""
         return self.base_index + 1
 
     def pack(self) -> bytes:

@@ -3,8 +3,8 @@
 A snapshot consists of checksummed chunks and an end marker. It is written to a temporary file, flushed and
 renamed, so a file with its final name is complete. Only the latest snapshot is kept.
 
-A snapshot received from another coordinator has a different suffix. Recovery ignores it unless the log has
-already been restarted from that snapshot.
+A snapshot received from another coordinator has a different suffix. Recovery uses such a file only if it was
+installed, that is, if the log starts directly after it.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _ASIDE = ".tmp"
 
 @dataclass(frozen=True, slots=True)
 class SnapshotId:
-    """Index and term of the last entry that a snapshot contains."""
+    """The index and term of the last log entry that a snapshot covers."""
 
     index: int
     term: int
@@ -57,7 +57,7 @@ class SnapshotId:
 class SnapshotWriter:
     """Writes one snapshot to a temporary file. The snapshot takes effect when `finish` returns.
 
-    If the writer is abandoned, the next snapshot overwrites its file.
+    If the writer is abandoned, the temporary file is removed at the next startup.
     """
 
     def __init__(self, disk: Disk, directory: Path, snapshot_id: SnapshotId) -> None:
@@ -77,7 +77,7 @@ class SnapshotWriter:
 
 
 class ReceivedSnapshot:
-    """A snapshot that is being received. `Storage.install` puts it into effect."""
+    """The file of a snapshot that the Raft leader is sending. `Storage.install` puts it into effect."""
 
     def __init__(self, disk: Disk, directory: Path, snapshot_id: SnapshotId) -> None:
         self._file = _ChunkFile(disk, directory / snapshot_id.received_name, snapshot_id)
@@ -100,9 +100,7 @@ class ReceivedSnapshot:
 
 
 class _ChunkFile:
-    """A snapshot file: its chunks and an end marker, written under a temporary name and renamed when
-    complete.
-    """
+    """A snapshot file, which is written under a temporary name and renamed once it has its end marker."""
 
     def __init__(self, disk: Disk, path: Path, snapshot_id: SnapshotId) -> None:
         self._disk = disk
@@ -161,7 +159,7 @@ def remove_others(disk: Disk, directory: Path, counts: Path | None) -> None:
 
 
 def read_snapshot(disk: Disk, path: Path, snapshot_id: SnapshotId) -> Iterator[MetadataSnapshot]:
-    """Yield a snapshot's chunks. Raises CorruptFileError on damage, possibly after the last chunk."""
+    """Yield a snapshot's chunks. Raises CorruptFileError on damage, possibly after yielding all of them."""
     file = disk.open(path)
     try:
         position = 0

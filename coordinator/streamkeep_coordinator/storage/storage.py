@@ -102,7 +102,7 @@ class Storage:
         return found
 
     def examine(self) -> Recovered:
-        """Return the same state as `recover`, but change nothing and do not enable writing."""
+        """Return the same state as `recover`, without repairing anything or opening the log for writing."""
         return self._read()[1]
 
     def write(
@@ -126,7 +126,7 @@ class Storage:
         self._mark(flush=bool(truncate_from))
 
     def install(self, received: ReceivedSnapshot) -> None:
-        """Replace the log and all older snapshots with a finished snapshot. An OSError is fatal."""
+        """Replace the log and older snapshots with a snapshot from the Raft leader. An OSError is fatal."""
         newest = newest_snapshot(self._disk, self._directory)
         assert newest is None or newest.index < received.id.index, f"{newest} is newer than {received.id}"
         self._wal.begin_after(received.id)

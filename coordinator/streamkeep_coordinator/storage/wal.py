@@ -1,4 +1,4 @@
-"""The write-ahead log, which stores entries and hard states in segment files.
+"""The write-ahead log, which stores Raft's entries and hard state (term, vote, commit index) in segments.
 
 This module owns the `log-*.wal` files and the order in which they are changed. frame.py and segment.py define
 their format, and log_scan.py defines what counts as damage. Only one thread may use the log at a time. It is
@@ -50,9 +50,7 @@ class Wal:
         return Mark(self.last_index, self.last_term, self.generation, self.hard_state)
 
     def restore(self, scan: LogScan) -> None:
-        """Prepare the scanned log for appending: finish interrupted changes, truncate torn writes,
-        and flush.
-        """
+        """Finish interrupted changes to the scanned log, truncate torn writes, and open it for appending."""
         self._chain = scan.chain
         self.last_index, self.last_term, self.hard_state = scan.last_index, scan.last_term, scan.hard_state
         self._remove(scan.obsolete)
@@ -117,8 +115,7 @@ class Wal:
     def drop_before(self, index: int) -> None:
         """Remove the segments that hold only entries below `index`.
 
-        Each removal is made durable in turn, so that a power failure cannot restore an older segment without
-        the newer ones.
+        Each removal is made durable before the next, so that a power failure cannot leave a gap in the log.
         """
         while len(self._chain) > 1 and self._chain[1].first <= index:
             self._remove([self._chain.pop(0).first])

@@ -32,7 +32,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
 )
 
 Furthest: TypeAlias = Callable[[ClusterImage, PartitionImage], int]
-"""A function that returns the live replica with the longest reported log, or 0 if that is unknown."""
+"""A function that returns the live broker that reported a partition's longest log, or 0 if none reported."""
 
 
 def elect_leaders(
@@ -40,8 +40,8 @@ def elect_leaders(
 ) -> Decision[ElectLeadersResponse]:
     """Run the requested leader elections, and return one outcome per listed partition.
 
-    If no partition is listed, all available preferred leaders are elected. Raises InvalidRequestError for an
-    unclean election that lists no partition.
+    If the request lists no partition, every preferred replica that is able to lead is elected. An unclean
+    election must list its partitions, or InvalidRequestError is raised.
     """
     if request.kind == UNCLEAN and not request.partitions:
         raise InvalidRequestError("an unclean election may lose records: name the partitions")

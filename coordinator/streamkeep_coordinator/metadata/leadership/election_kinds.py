@@ -12,7 +12,7 @@ from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
 
 
 class ElectionKind(Enum):
-    """The kinds of election. The values are used as metric labels."""
+    """The kinds of partition leader election, by risk of data loss. The values are used as metric labels."""
 
     CLEAN = "clean"  # the new leader was in sync
     ELIGIBLE = "eligible"  # it was not in sync, but has all acknowledged records
@@ -48,9 +48,10 @@ def elections(
 
 
 def _kind(known: PartitionImage, leader: int, after: ClusterImage) -> ElectionKind:
-    """Classify the election of `leader` as clean, from the ELR, or unclean. `known` is the earlier state.
+    """Classify the election of `leader` as clean, from the ELR, or unclean.
 
-    A handover from a healthy leader, as at the end of a reassignment, counts as clean.
+    `known` is the partition before the election. A handover from a leader that is still live, as at the end
+    of a reassignment, counts as clean.
     """
     if leader in known.isr or (known.leader and is_usable(after, known, known.leader)):
         return ElectionKind.CLEAN

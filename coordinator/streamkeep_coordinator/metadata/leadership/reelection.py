@@ -67,7 +67,7 @@ class _Election(NamedTuple):
 
 
 class _Reelection:
-    """Runs elections against one image and caches their results."""
+    """Re-elects the leaders of many partitions against the same metadata, and collects the changes."""
 
     def __init__(
         self, image: ClusterImage, leaving: Collection[int], *, rebooted: int, only_led: bool = False
@@ -130,10 +130,11 @@ class _Reelection:
         )
 
     def _record_unclean_leader(self, partition: PartitionImage, leader_and_isr: LeaderAndIsr) -> None:
-        """Record an unclean election's result, and give new log directories to replicas that lost theirs.
+        """Record an election's result, and give new log directories to the replicas that have lost theirs.
 
-        One metadata log entry holds a limited number of directory changes. The remaining replicas get a
-        directory the next time that their broker opens a session.
+        This is used when a leaderless partition gets a leader, and after an unclean election. One metadata
+        log entry holds a limited number of directory changes. The remaining replicas get a directory the next
+        time that their broker opens a session.
         """
         placed = partition
         if self.changes.placements < MAX_PLACEMENTS_PER_ENTRY:

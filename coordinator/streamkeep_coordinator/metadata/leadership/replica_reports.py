@@ -103,7 +103,7 @@ def _waiting_for_all(found: Found, broker_id: int) -> LeaderAndIsr | None:
     """Return a leaderless state in which the partition waits for all replicas to report their log ends.
 
     This is for when the replica on `broker_id` has lost its data and was the only one in the ISR and ELR.
-    Returns None, for no change, if the ISR and ELR have any other makeup, if the partition has no other
+    Returns None, for no change, if that replica was not their only member, if the partition has no other
     replica, or if the topic allows unclean elections.
     """
     partition = found.partition

@@ -1,13 +1,14 @@
-"""Unclean recovery, which elects the replica with the longest log when the ISR and ELR are empty.
+"""Unclean recovery (KIP-966), which elects the replica with the longest log when the ISR and ELR are empty.
 
-The last members of the ISR and ELR report their last epoch and log end offset, and the highest pair wins. The
-election is logged as possible data loss. Recovery waits for every member that still has its log directory,
-even an offline one. An operator can skip the wait by requesting an unclean election.
+The last members of the ISR and ELR report their last leader epoch and log end offset, and the highest pair
+wins. The election is logged as possible data loss. Recovery waits for every member that still has its log
+directory, even an offline one. An operator can skip the wait by requesting an unclean election.
 
-If all these members have empty logs, the other replicas are asked too. Electing an empty leader would make
-them discard their records.
+If all these members have empty logs, the other replicas are asked too, because electing an empty leader would
+make them discard their records.
 
-This module is pure. The active coordinator keeps reports in memory, and brokers resend them to its successor.
+The active coordinator keeps the reports in memory, and brokers resend them to its successor. This module
+performs no I/O.
 """
 
 from __future__ import annotations
@@ -56,9 +57,7 @@ class Winner(NamedTuple):
 
 
 class UncleanRecovery:
-    """Collects the log end offsets that replicas report, and picks the replica with the longest log as
-    leader.
-    """
+    """Collects the log end offsets that replicas report, and picks the one with the longest log to lead."""
 
     def __init__(self) -> None:
         self._waiting: dict[Key, _Waiting] = {}
@@ -149,7 +148,8 @@ def _reach(
 def elect_winners(image: ClusterImage, winners: Mapping[Key, Winner]) -> Decision[int]:
     """Elect the `winners` of unclean recovery as leaders. The result is the number elected.
 
-    A partition is skipped if it has changed since its winner was chosen.
+    A partition is skipped if it has changed since its winner was chosen. If the winner's log is empty and
+    some replicas were not asked for their log ends, the partition waits for all of them instead.
     """
     changes = PartitionChanges()
     placement = Placement(image)

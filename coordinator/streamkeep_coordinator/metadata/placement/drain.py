@@ -17,8 +17,8 @@ from streamkeep_proto.v1.metadata_pb2 import BrokerRecord, BrokerRemovedRecord, 
 def drain_broker(image: ClusterImage, request: DrainBrokerRequest) -> Decision[DrainBrokerResponse]:
     """Set whether a broker is drained. A drained broker gets no new replicas but keeps its existing ones.
 
-    The broker epoch does not change, and the flag survives later registrations. Raises UnknownBrokerError if
-    the broker is not registered.
+    The broker epoch does not change, and the broker stays drained after a restart. Raises UnknownBrokerError
+    if the broker is not registered.
     """
     broker = _known(image, request.broker_id)
     draft = Draft(image)

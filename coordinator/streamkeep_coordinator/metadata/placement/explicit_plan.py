@@ -36,10 +36,11 @@ class ExplicitTargets:
         return iter(self._targets)
 
     def target(self, topic: TopicImage, partition: PartitionImage) -> Placed | None:
-        """Return the requested placement, or None if the partition already has it or is moving to it.
+        """Return the replicas and log directories that the plan requests for the partition.
 
-        Raises InvalidReplicaAssignmentError if the replica count is out of range; if a broker is duplicated,
-        unknown or unable to accept a replica; or if a directory is unknown, full or stalled.
+        Returns None if the partition already has them or is moving to them. Raises
+        InvalidReplicaAssignmentError if the replica count is out of range; if a broker is duplicated, unknown
+        or unable to accept a replica; or if a directory is unknown, full or stalled.
         """
         wanted = self._targets[topic.name, partition.partition]
         _check_form(wanted)

@@ -17,7 +17,7 @@ from streamkeep_common.image import BrokerImage, ClusterImage, PartitionImage
 
 
 class Placed(NamedTuple):
-    """A partition's replicas, in order, and the directory of each."""
+    """The brokers that hold a partition's replicas, in order, and the log directory of each replica."""
 
     replicas: tuple[int, ...]
     directory_ids: tuple[bytes, ...]
@@ -35,8 +35,8 @@ def candidates(image: ClusterImage) -> list[BrokerImage]:
 def fenced_candidates(image: ClusterImage) -> list[BrokerImage]:
     """Return the fenced brokers that can accept a replica when they return.
 
-    Such a broker has a log directory and is not being emptied for removal. Its free space is ignored, because
-    that may change before it returns.
+    Such a broker has a log directory and is not drained. Its free space is ignored, because that may change
+    before it returns.
     """
     return [
         broker
@@ -86,7 +86,7 @@ class Placement:
         self._successors: Counter[tuple[int, ...]] = Counter()
         """Counts the topic's partitions by their first two replicas: the leader and its likely successor.
 
-        Placement prefers rare pairs, so that a failed broker's leaderships spread over many brokers.
+        Placement prefers rare pairs, so that many brokers share the partitions that a failed broker led.
         """
         for partition in existing:
             self._topic_leaders[partition.replicas[0]] += 1
@@ -128,7 +128,11 @@ class Placement:
         return self._placed(chosen[first:])
 
     def lead(self, replicas: Sequence[int]) -> int:
-        """Choose the preferred leader: the available replica whose broker leads the fewest partitions."""
+        """Choose a partition's preferred leader among `replicas`, and count it toward that broker's load.
+
+        This is the available broker that leads the fewest of the topic's partitions, or the first replica if
+        no broker is available.
+        """
         able = [self._able[each] for each in replicas if each in self._able]
         if not able:
             return replicas[0]

@@ -1,9 +1,11 @@
-"""The plans of `ReassignPartitions`: explicit assignments, emptying a broker, changing the replication
-factor, and cancellation.
+"""Executes `ReassignPartitions` requests.
 
-The response has one outcome per affected partition. Partitions that already have their target, or are moving
-to it, are omitted, so retrying after a lost response reports only the remaining work. One request starts only
-as many moves as fit in a log entry, and the caller repeats it until none is left.
+A request holds one of four kinds of plan: assign replicas explicitly, move all replicas off a broker, change
+a topic's replication factor, or cancel reassignments.
+
+The response has one outcome per affected partition. Partitions that already have their target replicas, or
+are moving to them, are omitted, so retrying after a lost response reports only the remaining work. One
+request starts only as many moves as fit in a log entry, and the caller repeats it until no move is left.
 """
 
 from __future__ import annotations
@@ -66,10 +68,10 @@ class Plan(Protocol):
 def reassign_partitions(
     image: ClusterImage, request: ReassignPartitionsRequest
 ) -> Decision[ReassignPartitionsResponse]:
-    """Execute a plan. A partition that fails is left unchanged and does not affect the others.
+    """Start or cancel the reassignments in the request's plan.
 
-    Errors in the plan as a whole are raised: InvalidRequestError, UnknownBrokerError, UnknownTopicError or
-    InvalidReplicationFactorError.
+    A partition that fails is left unchanged and does not affect the others. Errors in the plan as a whole are
+    raised: InvalidRequestError, UnknownBrokerError, UnknownTopicError or InvalidReplicationFactorError.
     """
     draft = Draft(image)
     outcomes = islice(_outcomes(draft, image, request), MAX_MOVES_PER_REQUEST)
@@ -230,9 +232,10 @@ class ReplicationFactorTargets:
                 yield self._topic.name, partition.partition
 
     def target(self, topic: TopicImage, partition: PartitionImage) -> Placed:
-        """Append or remove replicas, keeping the order of those that stay.
+        """Return the partition's replicas with some appended or removed, to reach the new replication factor.
 
-        Raises InvalidReplicationFactorError if there are too few brokers.
+        The replicas that stay keep their order. Raises InvalidReplicationFactorError if there are too few
+        brokers.
         """
         check_idle(topic, partition)
         kept = list(partition.replicas)
@@ -246,7 +249,7 @@ class ReplicationFactorTargets:
         return Placed((*kept, *found.replicas), (*directories, *found.directory_ids))
 
     def _dispensable(self, partition: PartitionImage, kept: list[int]) -> int:
-        """Choose the replica to remove.
+        """Choose which of the `kept` replicas to remove when the replication factor is lowered.
 
         In order of priority, prefer one that is out of sync, is not the leader, shares its rack with another
         replica, is on a broker with more of the topic's replicas, or comes later in the list.

@@ -89,9 +89,10 @@ def complete_reassignment(
 def cancel_reassignment(
     image: ClusterImage, partition: PartitionImage, *, min_insync_replicas: int
 ) -> MetadataRecord:
-    """Return the record that drops the replicas being added, even if one is in sync or is the leader.
+    """Return the record that cancels a reassignment by dropping the replicas that it is adding.
 
-    Raises InvalidReplicaAssignmentError if that would leave the partition without a leader.
+    They are dropped even if one is in sync or is the leader. Raises InvalidReplicaAssignmentError if that
+    would leave the partition without a leader.
     """
     assert partition.is_moving, "no reassignment is in progress"
     before = _only(partition, [each for each in partition.replicas if each not in partition.adding_replicas])

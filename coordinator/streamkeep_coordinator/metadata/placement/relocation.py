@@ -67,10 +67,9 @@ def with_directories(image: ClusterImage, partition: PartitionImage, placement: 
 def record_unclean_leader(
     partition: PartitionImage, placed: PartitionImage, leader_and_isr: LeaderAndIsr, changes: PartitionChanges
 ) -> None:
-    """Add the result of an unclean election to `changes`.
+    """Add an election's result to `changes`, along with new log directories for replicas that lost theirs.
 
-    `placed` is a copy of `partition` in which lost log directories have been replaced. The replacements are
-    recorded too.
+    `placed` is a copy of `partition` in which the lost directories have been replaced.
     """
     if placed.directory_ids == partition.directory_ids:
         changes.add(Change(partition, leader_and_isr))
