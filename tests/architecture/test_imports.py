@@ -66,7 +66,7 @@ def test_only_the_real_network_knows_grpc() -> None:
     assert [place for place in found if not place.startswith(GRPC_HOME)] == []
 
 
-def test_a_module_that_calls_itself_pure_is_in_the_purity_contract() -> None:
+def test_a_module_that_claims_to_perform_no_io_is_in_the_purity_contract() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     (contract,) = (each for each in contracts if each["name"].startswith("Pure cores"))
     checked = tuple(f"{name}." for name in contract["source_modules"])
@@ -74,7 +74,7 @@ def test_a_module_that_calls_itself_pure_is_in_the_purity_contract() -> None:
         module.name.partition("/")[2].removesuffix("py").replace("/", ".")
         for module in modules()
         if not module.name.endswith("__init__.py")
-        and re.search(r"\bPure\b|\bmodule\s+is\s+pure\b", ast.get_docstring(module.tree) or "")
+        and re.search(r"This\s+module\s+performs\s+no\s+I/O\.", ast.get_docstring(module.tree) or "")
     ]
     assert pure
     assert [name for name in pure if not name.startswith(checked)] == []
