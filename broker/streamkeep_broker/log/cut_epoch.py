@@ -1,10 +1,11 @@
-"""The file that records the last failover-related truncation of a mirror topic's log. Blocking.
+"""The file that records the last truncation that a mirror topic's log has applied. Blocking.
 
-Such a truncation, called a *cut*, is ordered by the cluster metadata and identified by a leader epoch.
+The cluster metadata can require a mirror to be truncated, for example at a failover. Such a truncation is
+called a *cut*, and is identified by a leader epoch.
 """
 
-# A mirror's log has this file even without a cut, and keeps it for good. The file tells recovery, before any
-# metadata arrives, that the log may hold compacted batches above its high watermark.
+# A mirror's log has this file even without a cut, and keeps it permanently. The file tells recovery, before
+# any metadata arrives, that the log may hold compacted batches above its high watermark.
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Computes a follower's lag in bytes from a log's segments. Pure."""
+"""Computes a follower's lag in bytes from a log's segments.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

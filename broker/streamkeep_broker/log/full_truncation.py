@@ -59,7 +59,7 @@ def finish_full_truncation(disk: Disk, directory: Path) -> None:
 
 
 def _ordered_offset(disk: Disk, order: Path) -> int:
-    """Read a log's new start offset from the file `order`, or return 0 if the file is corrupt."""
+    """Read a log's new start offset from the intent file at `order`, or return 0 if that file is corrupt."""
     # The file is written before the log is emptied, so that recovery can finish the job after a crash.
     try:
         (text,) = unseal(read_beside(disk, order))

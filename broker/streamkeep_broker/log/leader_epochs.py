@@ -1,8 +1,10 @@
-"""The start offset of each leader epoch (KIP-101), used to find where two logs diverge. Pure.
+"""The start offset of each leader epoch (KIP-101), used to find where two logs diverge.
 
 Each log stores its epochs in a text file, one checksummed line per epoch, and new epochs are appended. When
 the file is read, a later line overrides any earlier line that it contradicts. After the log has been
 truncated, the code that loads the file must drop the epochs past the log end and rewrite the file.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -120,7 +122,9 @@ class LeaderEpochs:
         return b"".join(map(_line, self._starts))
 
     def unsaved(self) -> bytes:
-        """Return the lines to append to the leader epoch file, one for each epoch added since `saved`."""
+        """Return the lines to append to the leader epoch file: one per epoch added since the last `saved`
+        call.
+        """
         return b"".join(map(_line, self._unsaved))
 
     def saved(self) -> None:

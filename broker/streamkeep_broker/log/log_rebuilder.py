@@ -1,9 +1,9 @@
-"""Operations that change a log's existing data: truncation, full truncation, quarantine and segment swaps.
+"""Operations that change a log's existing data: truncation, quarantine and segment swaps.
 
-Quarantine moves a damaged log's files aside, and a swap installs the output of compaction. Truncation and
-quarantine reuse crash recovery: appends are suspended, the log's checkpointed offsets are lowered, a worker
-thread changes the files, and the log is then recovered from those files. Each log runs one operation at a
-time. An operation that has begun continues even if its caller is cancelled.
+Quarantine moves a damaged log's files aside, and a swap replaces segments with the output of compaction.
+Truncation and quarantine reuse crash recovery: appends are suspended, the log's checkpointed offsets are
+lowered, a worker thread changes the files, and the log is then recovered from those files. Each log runs one
+operation at a time. An operation that has begun continues even if its caller is cancelled.
 """
 
 from __future__ import annotations
@@ -145,7 +145,7 @@ class LogRebuilder:
         del self._running[log]
         if not task.cancelled() and (error := task.exception()) is not None:
             # Log the error here, because the caller may have been cancelled.
-            _logger.error("%r could not be rebuilt: %s", log, error)
+            _logger.error("a truncation, quarantine or segment replacement of %r failed: %s", log, error)
 
     # --- the changes ---
 
@@ -153,15 +153,15 @@ class LogRebuilder:
         self, log_dir: OpenDirectory, log: PartitionLog, offset: int, *, keeps_copied: bool
     ) -> None:
         log.check_no_defects()
-        if offset < log.log_start_offset:  # retention may have moved it meanwhile
+        if offset < log.log_start_offset:  # retention may have advanced it while this call waited
             raise OffsetOutOfRangeError(f"cannot truncate {log!r} to offset {offset}, below its log start")
         if offset >= log.log_end_offset:
             return
         cut = await self._find_truncation_point(log_dir, log, offset)
         _warn_of_loss(log, cut.end_offset)
         if cut.end_offset < (log.compacted.cleaned_end if keeps_copied else log.compacted.compacted_end):
-            # This happens only after an unclean election or a cut. The truncated records superseded older
-            # ones, which compaction has already removed.
+            # This happens only after an unclean election or a mirror's failover. The truncated records
+            # superseded older ones that compaction has already removed, so the rest would be incomplete.
             await self._truncate_fully(log_dir, log, log.log_start_offset)
             return
         lowered = Checkpoint._make(min(known, cut.end_offset) for known in checkpoint_of(log))
@@ -234,7 +234,7 @@ class LogRebuilder:
         rename = partial(_rename, self._disk, compacted.file)
         await self._retry(log_dir, partial(carry_out, self._disk, log.path, replacement, rename=rename))
 
-    # --- what they share ---
+    # --- steps that the changes share ---
 
     async def _rebuild(
         self, log_dir: OpenDirectory, log: PartitionLog, lowered: Checkpoint, work: Callable[[], None]
@@ -281,7 +281,7 @@ def _rename(disk: Disk, file: CachedFile, _source: Path, target: Path) -> None:
 
 def _warn_of_loss(log: PartitionLog, end_offset: int) -> None:
     lost = log.high_watermark - end_offset
-    if lost > 0 and not log.is_mirror:  # Mirror operations save the records before they cut them.
+    if lost > 0 and not log.is_mirror:  # a mirror's records are saved before they are truncated
         _logger.warning(
             "truncating %s to offset %d, below its high watermark: up to %d acknowledged records are lost",
             log.name,

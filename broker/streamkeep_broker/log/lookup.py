@@ -1,6 +1,6 @@
 """Finds individual records by timestamp.
 
-The indexes select a segment and a starting position, frame headers select the batch, and only that batch is
+The indexes select a segment and a starting position, batch headers select the batch, and only that batch is
 decoded. Only readable records count: those from the log start offset up to the high watermark or the last
 stable offset.
 """
@@ -50,7 +50,7 @@ class LogView(NamedTuple):
 
 
 async def find_timestamp(reader: LogReader, view: LogView, timestamp_ms: int) -> FoundOffset | None:
-    """Return the first record with that timestamp or a later one. Raises CorruptLogError."""
+    """Return the first record at or after `timestamp_ms`, or None. Raises CorruptLogError."""
     for segment in view.readable():
         largest = await _largest(reader, view, segment)
         if largest.timestamp_ms < timestamp_ms:
@@ -65,7 +65,10 @@ async def find_timestamp(reader: LogReader, view: LogView, timestamp_ms: int) ->
 
 
 async def find_max_timestamp(reader: LogReader, view: LogView) -> FoundOffset | None:
-    """Return the first record with the greatest timestamp. Raises CorruptLogError."""
+    """Return the first record with the greatest timestamp, or None if `view` has no records.
+
+    Raises CorruptLogError.
+    """
     best_segment, best = None, TimedFrame(NO_TIMESTAMP, 0)
     for segment in view.readable():
         largest = await _readable_largest(reader, view, segment)
@@ -104,7 +107,7 @@ async def _readable_largest(reader: LogReader, view: LogView, segment: Segment) 
     last_place = index.offsets.floor(view.end_offset)
     before = index.times.below(last_place.offset)
     if before.timestamp_ms > NO_TIMESTAMP and before.offset >= view.start_offset:
-        place, known = last_place, before  # the index covers all earlier frames
+        place, known = last_place, before  # the index covers all earlier batches
     search = partial(_largest_from, view, segment, segment.size, place.position, known)
     return await reader.run(partial(_naming_damage, segment, search))
 
@@ -127,7 +130,7 @@ def _largest_from(view: LogView, segment: Segment, size: int, position: int, kno
     best = known
     for frame in _readable_frames(view, walk, position):
         timestamp_ms = frame.header.largest_timestamp_ms
-        if frame.header.base_offset < view.start_offset:  # the frame straddles the log start
+        if frame.header.base_offset < view.start_offset:  # the batch straddles the log start
             readable = _readable_records(view, walk, frame)
             timestamp_ms = max((found.timestamp_ms for found in readable), default=NO_TIMESTAMP)
         if timestamp_ms > best.timestamp_ms:

@@ -76,7 +76,7 @@ class LogMaintenance:
         self._tasks.clear()
 
     async def _retain(self, log_dir: OpenDirectory) -> None:
-        """Delete the segments that are past retention from every log in the directory.
+        """Delete expired segments from every log in the directory, and drop the state of expired producers.
 
         A follower normally deletes only what its leader has deleted. Otherwise a follower with a wrong clock
         could drop records that it needs once it is elected. On a full disk, a follower applies the retention
@@ -90,7 +90,7 @@ class LogMaintenance:
                 if log.owner.leads or log_dir.directory.is_full:
                     await log_dir.read_times(log, now_ms)
                 if log_dir.logs.get(log.path.name) is not log:
-                    continue  # it was deleted meanwhile, and its files are elsewhere
+                    continue  # the log was deleted during the await, and its directory renamed
                 retains = log.owner.leads or log_dir.directory.is_full
                 removed = log.take_unneeded_segments(now_ms, retains=retains)
                 if removed:
@@ -147,8 +147,9 @@ class LogMaintenance:
             await self._open_logs(log_dir)
 
     async def _open_logs(self, log_dir: OpenDirectory) -> None:
-        """Retry the logs that could not be opened, and notify the broker so that it can host their
-        replicas."""
+        """Try again to open the logs that failed to open. If one opens, notify the broker so that it hosts
+        it.
+        """
         closed = len(log_dir.unopened)
         await self._open_rest(log_dir)
         if len(log_dir.unopened) < closed:
@@ -163,5 +164,5 @@ class LogMaintenance:
             try:
                 await work(log_dir)
             except Exception:
-                # One bad round must not end retention or checkpoints for the rest of the process's life.
+                # One failure must not end retention or checkpoints for the rest of the process's life.
                 _logger.exception("log maintenance of %s failed, will retry", log_dir.path)

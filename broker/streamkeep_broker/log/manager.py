@@ -87,9 +87,9 @@ class LogManager:
     ) -> None:
         self.directories = [LogDirectory(at, min_free_bytes=settings.min_free_bytes) for at in directories]
         self.cluster_id: str | None = None
-        """The cluster that the directories belong to; None until they are bound to one."""
+        """The id of the cluster that the directories belong to, or None until the broker first joins one."""
         self.cluster_epoch = 0
-        """The highest cluster epoch (raised by each forced quorum recovery) in any directory; 0 = none."""
+        """The highest cluster epoch in any directory, or 0. Each forced quorum recovery increments it."""
         self.clean_start = False
         """Whether the last shutdown was clean, or the directories are new."""
         self.boot_id = ""
@@ -196,7 +196,7 @@ class LogManager:
     # --- logs ---
 
     def get(self, topic_id: bytes, partition: int) -> PartitionLog | None:
-        """The partition's log, if the broker has one."""
+        """Return the partition's log, or None if this broker has no log for it."""
         return self._logs.get((topic_id, partition))
 
     def directory_of(self, log: PartitionLog) -> LogDirectory:
@@ -215,8 +215,8 @@ class LogManager:
     ) -> PartitionLog:
         """Create an empty log for a partition. Raises StorageFailedError or DiskFullError.
 
-        With `is_lost`, a marker file records that the log replaces one whose files were lost. The new log is
-        not durable, and acknowledges no records, until its first flush.
+        With `is_lost`, a marker file records that the log replaces one whose files were lost. The new log's
+        files are not durable until its first flush.
         """
         assert self.get(topic_id, partition) is None
         log_dir = self._log_dir_of(directory_id)
@@ -227,7 +227,7 @@ class LogManager:
             raise RemovalPendingError(f"{path} is still being removed")
         if path.name in log_dir.unopened:
             raise StorageFailedError(
-                f"{path} cannot be opened yet: {log_dir.directory.reason or 'see the log'}"
+                f"{path} cannot be opened yet: {log_dir.directory.reason or 'see the broker log'}"
             )
         try:
             self._disk.make_directories(path)
@@ -274,9 +274,10 @@ class LogManager:
         self._rebuilder.after(log, partial(log_dir.delete, log.path.name))
 
     def set_aside(self, topic_id: bytes, partition: int) -> None:
-        """Drop the log now, but keep its files. Raises KeyError if there is no such log.
+        """Stop using the partition's log, but keep its files. Raises KeyError if there is no such log.
 
-        Its directory is soon renamed with the suffix `.misplaced`, and stays until an operator removes it.
+        The log's directory is soon renamed with the suffix `.misplaced`, and stays until an operator removes
+        it.
         """
         log, log_dir = self._logs.pop((topic_id, partition))
         self._rebuilder.after(log, partial(log_dir.set_aside, log.path.name))
@@ -315,10 +316,10 @@ class LogManager:
     async def truncate(self, log: PartitionLog, offset: int, *, keeps_copied: bool = False) -> None:
         """Truncate the log so that no batch extends past `offset`.
 
-        If the log has been compacted beyond `offset`, it is emptied instead. With `keeps_copied`, batches
-        that arrived already compacted do not cause that.
+        If the log has been compacted beyond `offset`, it is emptied instead. With `keeps_copied`, only this
+        replica's own compaction counts for that, and not batches that arrived already compacted.
 
-        Appends are rejected meanwhile, and cancelling the caller does not stop the truncation. Raises
+        Appends are rejected during the truncation, and cancelling the caller does not stop it. Raises
         StorageFailedError, DiskFullError, CorruptLogError, or OffsetOutOfRangeError if `offset` is below the
         log start offset.
         """
@@ -375,7 +376,8 @@ class LogManager:
         """Hash the last value of each key between these offsets, to compare replicas of a compacted topic.
 
         Each replica compacts independently, so their files differ, but this hash is the same. Raises
-        CorruptLogError or StorageFailedError.
+        CorruptLogError, StorageFailedError, or OffsetNotAvailableError if the log has been compacted beyond
+        `to_offset`.
         """
         return await hash_last_values(
             self._heavy_work, log, from_offset, to_offset, map_bytes=self._settings.compaction_map_bytes
@@ -384,8 +386,9 @@ class LogManager:
     def request_flush(self, log: PartitionLog, *, unhurried: bool = False) -> None:
         """Schedule a flush of the log. The log's replica is notified when the flush is done.
 
-        `unhurried` gives the flush a lower priority. With durability `os`, the request is usually ignored:
-        such a log is flushed when it has accumulated enough data, and every `checkpoint_ms`.
+        `unhurried` gives the flush a lower priority. With durability `os`, the request is ignored unless the
+        log has just rolled a segment. Such a log is otherwise flushed when its disk has accumulated enough
+        unflushed data, and every `checkpoint_ms`.
         """
         self._logs.open_directory_of(log).request_flush(log, unhurried=unhurried)
 
@@ -409,7 +412,7 @@ class LogManager:
             if not log_dir.directory.is_offline:
                 await log_dir.checkpoint()
 
-    # --- within ---
+    # --- helpers ---
 
     async def _open_all(self, held: list[ClaimedDirectory]) -> LogOpener:
         opening = LogOpener(

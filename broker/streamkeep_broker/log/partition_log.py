@@ -1,11 +1,11 @@
 """The log of one partition: reading, appending, retention, flushing, compaction, rebuilding and closing.
 
-All calls are made on the event loop, which also performs appends and reads of cached data. Flushes, cold
-reads and file deletions run on the log manager's worker threads. The log knows nothing of clients or
+All calls are made on the event loop, which also performs appends and reads of cached data. Flushes, reads of
+uncached data and file deletions run on the log manager's worker threads. The log knows nothing of clients or
 other logs, and leaves the handling of disk failures to the log manager.
 
-Invariant: log_start <= last_stable <= high_watermark <= flushed_end <= log_end
-(with durability `os`: high_watermark <= log_end).
+The offsets always satisfy log_start <= last_stable <= high_watermark <= log_end. With durability `fsync`, the
+high watermark also does not advance past the flushed end offset.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ Key = tuple[bytes, int]
 
 
 class HashedFrames(NamedTuple):
-    """The SHA-256 of a range of frames, with the offsets that they span and their size."""
+    """The SHA-256 of a range of stored batches, with the offsets that they span and their total size."""
 
     sha256: bytes
     from_offset: int
@@ -80,7 +80,7 @@ class HashedFrames(NamedTuple):
 
 
 class Appended(NamedTuple):
-    """Where a batch was stored: its offsets are base_offset .. next_offset - 1."""
+    """The offsets (`base_offset` to `next_offset` - 1) and the append time that a new batch was given."""
 
     base_offset: int
     next_offset: int
@@ -92,15 +92,15 @@ class CleaningState:
     """The compaction state of one log. It is kept in memory only."""
 
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held during compaction, which replaces segment files, and by anything else that opens those files by
-    name.
+    """Held during compaction, which replaces segment files, and while those files are hashed or listed for a
+    checksum scan.
     """
     is_swapping: bool = False
     """Whether compaction is replacing segments, in which case retention must not delete any."""
     may_have_tombstones: bool = True
     """Whether the compacted part of the log may have tombstones. True until compaction has checked."""
     cleaned_at_ms: int | None = None
-    """When the last compaction pass began or, if none has run, when the cleaner first saw the log."""
+    """When the last completed compaction began or, if there was none, when the cleaner first saw the log."""
 
 
 class LogOwner(Protocol):
@@ -122,7 +122,7 @@ class LogOwner(Protocol):
     def copied_up_to(self) -> int | None:
         """Return the lowest log end offset among the followers that replicate from this broker.
 
-        Returns None if there are none. Compaction keeps the tombstones at or above this offset.
+        Compaction keeps the tombstones at or above this offset. Returns None if no follower is replicating.
         """
         ...
 
@@ -219,12 +219,12 @@ class PartitionLog:
     is_mirror: bool
     """Whether the log is a copy from another cluster. Retention limits do not apply to such a log."""
     compaction_limit: int
-    """The offset below which a mirror may be compacted. A failover may still truncate the records above
-    it.
+    """For a mirror topic, the offset below which the log may be compacted.
+
+    The records above it must stay uncompacted, because a failover may still truncate them.
     """
-    # Empty batches fill them.
     skipped_offsets: range
-    """The offsets that were left unused at the latest failover from another cluster."""
+    """The offsets that the latest failover from another cluster left unused. Empty batches fill them."""
     leader_epochs: LeaderEpochs
     producers: ProducerStates
     is_disk_behind: Callable[[], bool]
@@ -235,12 +235,13 @@ class PartitionLog:
     _failure: str
     """The write error that blocks appends until the log is recovered, or empty if there is none."""
     _refused: str
-    """The error message with which appends are currently rejected, or empty. Corruption is checked
-    separately.
+    """The message of the error with which appends are currently rejected, or empty if they are accepted.
+
+    A corrupt log also rejects appends, but that is tracked in `_defects`.
     """
     _recent: RecentFrames
     _is_extent_unsaved: bool
-    """Whether the record of how far the log is compacted has changed since it was last saved."""
+    """Whether `compacted`, which says how far the log is compacted, has changed since it was last saved."""
 
     def __init__(
         self,
@@ -280,9 +281,11 @@ class PartitionLog:
         self.high_watermark = recovered.high_watermark
         self.flushed_end_offset = recovered.flushed_end_offset
         self.log_end_offset = recovered.segments[-1].next_offset
-        # Its offsets are low enough that recovery after a crash does not expect the removed records.
         self.lowered: Checkpoint | None = None
-        """A temporary checkpoint that is used only while the log's files are being truncated or replaced."""
+        """The offsets to checkpoint while the log is being truncated or quarantined, and otherwise None.
+
+        They are low enough that recovery after a crash does not expect the removed records.
+        """
         self._segments = Segments(
             self.path,
             recovered.segments,
@@ -355,7 +358,7 @@ class PartitionLog:
 
     @property
     def size_bytes(self) -> int:
-        """The total size of the frames in all segments."""
+        """The total size of the log's segment files, not counting indexes."""
         return self._segments.size_bytes
 
     @property
@@ -379,12 +382,12 @@ class PartitionLog:
     ) -> LogSlice:
         """Read whole batches, starting with the one that contains `offset` and stopping before `end_offset`.
 
-        The result is empty if the first batch extends past `end_offset`. It exceeds `max_bytes` only if the
-        first batch alone does. The checksums of the records are verified on the first read with a new
-        `cursor`, and otherwise left to the receiver.
+        The result comes from one segment, and is empty if the first batch extends past `end_offset`. It
+        exceeds `max_bytes` only if the first batch alone does. The checksums of the records are verified on
+        the first read with a new `cursor`, and otherwise left to the receiver.
 
-        Raises OffsetOutOfRangeError if `offset` is outside the log, CorruptLogError for an invalid batch, and
-        StorageFailedError if the log was deleted during the read.
+        Raises OffsetOutOfRangeError if `offset` is outside the log, CorruptLogError for an invalid batch,
+        StorageFailedError if the log was deleted during the read, and OSError if the disk fails.
         """
         self.check_in_range(offset)
         if offset >= min(end_offset, self.log_end_offset):
@@ -410,20 +413,22 @@ class PartitionLog:
     async def read_with_aborted(
         self, offset: int, *, max_bytes: int, end_offset: int, cursor: ReadCursor | None = None
     ) -> tuple[LogSlice, AbortedRanges]:
-        """Like `read`, but also return the aborted transactions that overlap the slice."""
+        """Like `read`, but also return the aborted transactions that overlap the batches that were read."""
         while True:
             aborted = self.transactions.aborted
             forgotten_end = aborted.forgotten_end
             piece = await self.read(offset, max_bytes=max_bytes, end_offset=end_offset, cursor=cursor)
-            # If compaction or retention removed entries during the read, the slice may have their records.
+            # Retry if compaction or retention dropped aborted transactions from the index during the read,
+            # because the batches that were read may still contain their records.
             if aborted.forgotten_end <= max(offset, forgotten_end):
                 return piece, aborted.overlapping(offset, piece.next_offset) if aborted else ()
 
     async def find_timestamp(self, timestamp_ms: int, *, committed: bool = False) -> FoundOffset | None:
-        """Return the first readable record, in offset order, with that timestamp or a later one.
+        """Return the first readable record, in offset order, at or after `timestamp_ms`, or None.
 
-        With `committed`, the search stops at the last stable offset. Raises CorruptLogError, or
-        StorageFailedError if a segment was removed during the search.
+        The search stops at the high watermark or, with `committed`, at the last stable offset. Raises
+        CorruptLogError. If a segment is removed during the search, raises OffsetOutOfRangeError or
+        StorageFailedError.
         """
         return await self._read_with_retry(
             self.log_start_offset,
@@ -445,7 +450,7 @@ class PartitionLog:
         self._reader.forget_old_index()
 
     async def _read_with_retry(self, offset: int, read: Callable[[], Awaitable[T]]) -> T:
-        """Call `read`, retrying if compaction replaces a segment meanwhile.
+        """Call `read`, and retry it if compaction replaces a segment during the read.
 
         If retention or deletion removes the segment instead, raise OffsetOutOfRangeError or
         StorageFailedError.
@@ -550,10 +555,12 @@ class PartitionLog:
         )
 
     def append_frames(self, frames: bytes, *, previous_end_offset: int, leader_epoch: int) -> None:
-        """Append a leader's frames unchanged. The log must end at `previous_end_offset`.
+        """Append serialized batches (frames) that already have their offsets, such as those sent by the
+        leader.
 
-        All frames are validated before the first is written. Raises the errors of `check_pushed_frames` and
-        of `append`. If a write fails, frames that were already written to an earlier segment remain.
+        The log must end at `previous_end_offset`. All batches are validated before the first is written.
+        Raises the errors of `check_pushed_frames` and of `append`. If a write fails, batches that were
+        already written remain in the log.
         """
         self._check_takes_appends()
         if previous_end_offset != self.log_end_offset:
@@ -572,7 +579,7 @@ class PartitionLog:
             self._append_run(frames, pushed.headers)
 
     def _append_piecemeal(self, frames: bytes, headers: Sequence[FrameHeader]) -> None:
-        """Append frames that do not all fit into the active segment, rolling as needed."""
+        """Append batches that may not all fit into the active segment, rolling new segments as needed."""
         first = position = 0
         while first < len(headers):
             count = self._segments.count_fitting(self.settings, headers, first)
@@ -604,7 +611,7 @@ class PartitionLog:
                 self._is_extent_unsaved = True
 
     def _write(self, frame: bytes, next_offset: int, timestamp_ms: int) -> None:
-        """Append the frame to the active segment. On OSError, roll back any partial write and re-raise."""
+        """Append one batch to the active segment. On OSError, roll back any partial write and re-raise."""
         active = self._segments.active
         position = active.size
         try:
@@ -627,7 +634,10 @@ class PartitionLog:
         self.check_no_defects()
 
     def _roll_back_write(self, segment: Segment, failure: OSError) -> None:
-        """Truncate the bytes that a failed write left after the last frame."""
+        """Truncate the bytes that a failed write left after the last complete batch.
+
+        If that fails too, the log rejects all appends until it is recovered.
+        """
         if failure.errno in OUT_OF_DESCRIPTORS:
             return  # the file could not be opened, so nothing was written
         try:
@@ -720,9 +730,9 @@ class PartitionLog:
 
     @property
     def needs_flush(self) -> bool:
-        """Whether a segment has been rolled and is not yet known to be completely on disk.
+        """Whether a rolled segment, or an index, snapshot or epoch file, is still waiting to be flushed.
 
-        Such a segment must be flushed even if the topic's durability is `os`.
+        These must be flushed even if the topic's durability is `os`.
         """
         return self._segments.needs_flush
 
@@ -772,7 +782,9 @@ class PartitionLog:
         return self._segments.largest_timestamp_ms(number)
 
     async def first_timestamp_ms(self, segment: Segment) -> int:
-        """Return the timestamp of the first record of a non-empty segment."""
+        """Return a timestamp from the first batch of a non-empty segment, to estimate its oldest record's
+        age.
+        """
         if segment.index is not None and segment.index.first_timestamp_ms != NO_TIMESTAMP:
             return segment.index.first_timestamp_ms
         data = await self.read(
@@ -781,8 +793,7 @@ class PartitionLog:
         return unpack_header(data.data).base_timestamp_ms
 
     def replace_segments(self, cleaned: CleanedSegment) -> Segment:
-        """Swap the output of compaction (`cleaned`) in for the segments it was made from, and return the new
-        segment.
+        """Replace old segments with `cleaned`, which compaction made from them, and return the new segment.
 
         Only the in-memory list of segments changes. The new file still has its temporary name, and the caller
         renames it.
@@ -837,8 +848,7 @@ class PartitionLog:
         self._refused = self._failure
 
     def cancel_pending_removals(self) -> None:
-        """Cancel pending deletions of this log's segments, because another log may now reuse their file
-        names.
+        """Cancel the pending deletions of this log's old segments, whose file names may soon be reused.
 
         The caller, which deletes or rebuilds the log, becomes responsible for those files.
         """
@@ -855,7 +865,7 @@ class PartitionLog:
     # --- closing ---
 
     def close(self) -> None:
-        """Write the indexes and producer state, so that the next start need not rebuild them, and close the
+        """Save the indexes and producer state, so that the next start need not rebuild them, and close the
         log.
 
         Nothing is synced. For a clean shutdown, flush the log first and sync the file system afterwards.

@@ -1,8 +1,10 @@
-"""Validates the frames that a leader pushes, before the follower stores them unchanged. Pure.
+"""Validates the serialized batches (frames) that a leader sends, before the follower stores them unchanged.
 
-Both checksums of every frame must match. Offsets must be contiguous and continue the follower's log. Leader
-epochs must not decrease or exceed the epoch that the follower is following (KAFKA-18723). The records are not
-decoded, because the leader has validated them.
+The header checksum and the records checksum of every batch must match. Offsets must be contiguous and
+continue the follower's log. Leader epochs must not decrease or exceed the epoch that the follower is
+following (KAFKA-18723). The records are not decoded, because the leader has validated them.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from streamkeep_common.records.frame import FRAME_HEADER_BYTES, FrameHeader, unp
 
 
 class InvalidPushError(InvalidBatchError):
-    """A leader pushed frames that do not continue the follower's log."""
+    """A leader sent batches whose offsets or leader epochs do not continue the follower's log."""
 
     advice = "The follower resubscribes to the leader; if this recurs, report a bug with both brokers' logs."
 

@@ -27,11 +27,11 @@ from streamkeep_common.seams import Disk, Worker
 T = TypeVar("T")
 
 LOCATE_BYTES = 16 << 10
-"""The read size when searching for a frame: a few times the usual distance between index entries."""
+"""The read size when searching for a batch: a few times the usual distance between index entries."""
 
 
 class LogSlice(NamedTuple):
-    """Whole frames exactly as stored in the log, and the offset to read next."""
+    """The result of a log read: whole batches, exactly as they are stored, and the offset to read next."""
 
     data: bytes
     next_offset: int
@@ -51,10 +51,9 @@ class ReadCursor:
         self.segment: Segment | None = None
         self.indexed: Segment | None = None
         self.index: SegmentIndex | None = None
-        """The offset index that this reader loaded last. The attribute `indexed` says which segment it
-        belongs to.
+        """The index that this reader loaded last, which belongs to the segment `indexed`.
 
-        Each reader keeps its own, so that readers do not evict each other's.
+        Each reader keeps its own, so that readers of different segments do not evict each other's index.
         """
         self.position = 0
         self.next_offset = -1
@@ -83,7 +82,7 @@ class _Bound(NamedTuple):
     position: int
     end_offset: int
     next_offset: int | None
-    """The offset of the next record to be appended, or None if the read stops before the segment's end."""
+    """The segment's end offset if the read is known to reach the end of the segment, and otherwise None."""
 
 
 class LogReader:
@@ -153,7 +152,7 @@ class LogReader:
         return LogSlice(data, next_offset)
 
     async def index_of(self, segment: Segment, interval_bytes: int) -> SegmentIndex:
-        """The segment's index, read from its files if it is not in memory. Raises CorruptLogError."""
+        """Return the segment's index, loading it from disk if it is not in memory. Raises CorruptLogError."""
         if segment.index is not None:
             return segment.index
         try:
@@ -182,7 +181,7 @@ class LogReader:
         return await self._worker.run(work)
 
     def forget_old_index(self) -> None:
-        """Free the cached index of an old segment. Each may take megabytes, and a broker has many logs."""
+        """Free the cached index of an inactive segment. An index may take megabytes in each of many logs."""
         if self._warm is not None and not self._warm.defects:
             self._warm.index = None
         self._warm = None
@@ -197,7 +196,7 @@ class LogReader:
         self._warm = segment
 
     async def _locate(self, segment: Segment, offset: int, interval_bytes: int) -> int:
-        """Return the byte position of the frame that contains `offset`."""
+        """Return the byte position of the batch that contains `offset`."""
         if offset == segment.base_offset:
             return 0
         index = await self.index_of(segment, interval_bytes)
@@ -214,7 +213,7 @@ class LogReader:
             position += at
 
     async def _verify(self, segment: Segment, position: int, data: bytes) -> None:
-        """Raise CorruptLogError if the records of these frames fail their checksums."""
+        """Raise CorruptLogError if the records of a batch in `data` do not match their checksum."""
         check = partial(_verify_frames, segment, position, data)
         if len(data) <= LOCATE_BYTES:
             check()
@@ -231,14 +230,12 @@ class LogReader:
 
 
 def segment_number(segments: Sequence[Segment], offset: int) -> int:
-    """Return the index of the segment that contains `offset`."""
+    """Return the position in `segments` of the segment that contains `offset`."""
     return max(bisect_right(segments, offset, key=_base_offset) - 1, 0)
 
 
 def check_defect(segment: Segment, position: int) -> None:
-    """Raise CorruptLogError if the byte at `position` is in a range of the segment that is known to be
-    corrupt.
-    """
+    """Raise CorruptLogError if byte `position` of the segment lies in a range that is known to be corrupt."""
     if segment.defects and (defect := segment.defect_at(position)) is not None:
         raise CorruptLogError(str(defect))
 
@@ -253,7 +250,7 @@ def _bound_of(segment: Segment, position: int, max_bytes: int, end_offset: int) 
     for defect in segment.defects:
         if defect.position > position:
             limit = min(limit, defect.position)
-    # The end of an old segment is found by walking its frames, because the file may have been truncated.
+    # The end of an old segment is found by walking its batches, because the file may have been truncated.
     is_whole = segment.index is not None and not segment.defects
     if is_whole and limit >= segment.size and segment.next_offset <= end_offset:
         return _Bound(segment.size, end_offset, segment.next_offset)

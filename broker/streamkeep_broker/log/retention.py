@@ -1,8 +1,10 @@
-"""Decides which segments retention may delete. Pure.
+"""Decides which segments retention may delete.
 
 Whole segments are deleted, oldest first, up to the first that must be kept. A segment may be deleted if it is
 below the log start offset, if its greatest timestamp is older than `retention_ms`, or if the log would still
 have at least `retention_bytes` without it. A segment that extends past the high watermark is always kept.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -33,10 +35,10 @@ def count_unneeded(
     retention_ms: int,
     retention_bytes: int,
 ) -> int:
-    """Return how many segments, oldest first, may be deleted. A limit of -1 means no limit.
+    """Return how many segments, oldest first, may be deleted. A retention limit of -1 means no limit.
 
-    `largest_timestamp_ms` takes a segment's index. It is called as rarely as possible, because it may read
-    from disk.
+    `largest_timestamp_ms(n)` must return the greatest timestamp in `segments[n]`. It is called as rarely as
+    possible, because it may read from disk.
     """
     excess = sum(segment.size for segment in segments) - retention_bytes
     for number, segment in enumerate(segments):

@@ -35,25 +35,28 @@ class RetentionClock:
     def now_ms(self) -> int:
         """Return the current time for deciding whether data has expired.
 
-        A backward jump of the wall clock takes effect at once, but a forward jump only after an hour.
+        A backward jump of the wall clock takes effect immediately, but a forward jump only after an hour.
         """
         self._observe()
         return self._time_ms(self._earliest_s)
 
     def expiry_time_ms(self, retention_ms: int) -> int:
-        """Return the time to compare with when deciding whether producer ids or committed offsets have
-        expired.
+        """Return the time by which to decide whether producer ids or committed offsets have expired.
 
-        This is normally the current time. For an hour after startup, or for `retention_ms` if that is
+        This is normally the same as `now_ms`. For an hour after startup, or for `retention_ms` if that is
         shorter, it is 0 so that nothing expires, in case every clock in the cluster started out wrong.
         """
         uptime_s = self._clock.monotonic() - self._started_at_s
         return self.now_ms() if uptime_s >= min(TRUSTED_AFTER_S, retention_ms / 1000) else 0
 
     def stamp_ms(self) -> int:
-        """Return the time to store with something that expires, from which its age is measured later."""
-        # Unlike retention, this follows a forward jump of the wall clock at once. A timestamp from before the
-        # jump would later make the state look too old.
+        """Return the timestamp to store with state that expires, such as a tombstone or a producer's last
+        batch.
+
+        The state's age is later measured from this timestamp.
+        """
+        # Unlike `now_ms`, this follows a forward jump of the wall clock immediately. A timestamp from before
+        # the jump would later make the state look too old.
         self._observe()
         is_behind = self._settled_s - self._wall_s > STEP_S
         return self._time_ms(self._settled_s if is_behind else self._wall_s)
@@ -83,14 +86,15 @@ class RetentionClock:
             self._earliest_s = min(self._earliest_s, wall_s)
             return
         self._earliest_s = wall_s
-        # Stamps do not follow a step back for as long as the coordinator contradicts it.
+        # `stamp_ms` ignores a backward jump for as long as the coordinator's clock contradicts that jump.
         supported_s = wall_s if self._coordinator_s is None else min(self._settled_s, self._coordinator_s)
         self._settled_s = supported_s if supported_s - wall_s > STEP_S else wall_s
 
     def _note_step(self, step_s: float, reference: str) -> None:
         self._stepped_at_s = self._clock.monotonic()
         _logger.warning(
-            "the clock is %s by %.0f s compared with %s: retention ignores the jump for the next %.0f s",
+            "the clock is %s by %.0f s compared with %s: retention uses the earlier of the two times "
+            "for the next %.0f s",
             "ahead" if step_s > 0 else "behind",
             abs(step_s),
             reference,

@@ -15,7 +15,7 @@ class BrokenSealError(ValueError):
 
 
 def seal(lines: list[str]) -> bytes:
-    """Return the contents of a text file with these lines and a final checksum line.
+    """Return the contents of a text file that has these lines, followed by a line with their checksum.
 
     The lines must not contain line breaks.
     """
@@ -24,7 +24,10 @@ def seal(lines: list[str]) -> bytes:
 
 
 def unseal(data: bytes) -> list[str]:
-    """Return the lines of a text file that ends in a checksum. Raises BrokenSealError if it is damaged."""
+    """Verify the contents of a file written with `seal`, and return its lines without the checksum line.
+
+    Raises BrokenSealError if the file is damaged.
+    """
     if len(data) > MAX_BYTES:
         raise BrokenSealError(f"the file is too large ({len(data)} bytes)")
     start = data.rfind(b"crc32c ")
@@ -34,4 +37,4 @@ def unseal(data: bytes) -> list[str]:
     try:
         return body.decode().splitlines()
     except UnicodeDecodeError as error:
-        raise BrokenSealError("it is not UTF-8") from error
+        raise BrokenSealError("the file is not valid UTF-8") from error

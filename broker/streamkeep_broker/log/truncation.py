@@ -36,7 +36,7 @@ class TruncationPoint(NamedTuple):
 def find_truncation_point(
     disk: Disk, segments: Sequence[Segment], offset: int, *, interval_bytes: int
 ) -> TruncationPoint:
-    """Find where to truncate so that no frame extends past `offset`. Raises CorruptLogError or OSError."""
+    """Find where to truncate so that no batch extends past `offset`. Raises CorruptLogError or OSError."""
     segment = segments[segment_number(segments, offset)]
     try:
         index = segment.index or load_index(disk, segment, interval_bytes=interval_bytes)[0]
@@ -53,7 +53,10 @@ def find_truncation_point(
 def truncate_segments(
     disk: Disk, segments: Sequence[Segment], cut: TruncationPoint, *, flushed_end_offset: int
 ) -> None:
-    """Truncate the log at `cut`. The caller must recover the log afterwards. Raises OSError."""
+    """Remove everything after the position `cut` from the log's files. Raises OSError.
+
+    The caller must run log recovery afterwards, to rebuild the log's in-memory state.
+    """
     directory = segments[0].path.parent
     kept = [segment for segment in segments if segment.base_offset < cut.base_offset]
     touched = segments[len(kept) :]

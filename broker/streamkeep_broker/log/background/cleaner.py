@@ -1,4 +1,4 @@
-"""Compacts a broker's logs one at a time, starting with the largest share of uncompacted data.
+"""Compacts a broker's logs one at a time, starting with the log that has the highest dirty ratio.
 
 This module decides when and how far to compact, and installs the new segments. A child process does the
 reading and writing (see `heavy_work`). Every replica compacts independently, so replicas differ in their
@@ -134,7 +134,7 @@ class Cleaner:
                 self.current = None
 
     async def check_due(self, log: PartitionLog) -> Due | None:
-        """Return the segments of the log that should be compacted now, or None if there are none.
+        """Return the segments of the log that should be compacted now, or None if nothing is due.
 
         If the active segment holds enough uncompacted data, or has held it for too long, it is rolled so that
         a later check can compact it.
@@ -168,7 +168,7 @@ class Cleaner:
         is_worthwhile = (
             log.segments[-1].size >= WORTHWHILE_BYTES and whole.ratio >= settings.min_cleanable_ratio
         )
-        # While sealed segments wait for the minimum lag, each check would add another small one.
+        # Do not roll while older segments cannot be compacted yet, or each check would add a small segment.
         if (waits or is_worthwhile) and count == len(sealed) and log.begin_segment():
             self._logs.request_flush(log, unhurried=True)
         return None

@@ -1,4 +1,7 @@
-"""Decides which logs to compact, and how far. Pure."""
+"""Decides which logs to compact, and how far.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -51,8 +54,8 @@ def count_cleanable(
 ) -> int:
     """Return how many of the inactive, flushed segments in `sealed`, oldest first, may be compacted.
 
-    Records past `stable_offset` are excluded because they may still be truncated or aborted. Records younger
-    than `min_compaction_lag_ms` are excluded so that consumers have time to see every change.
+    Records at or above `stable_offset` are excluded because they may still be truncated or aborted. Records
+    younger than `min_compaction_lag_ms` are excluded so that consumers have time to see every change.
     """
     for number, segment in enumerate(sealed):
         if segment.next_offset > stable_offset:
@@ -63,7 +66,7 @@ def count_cleanable(
 
 
 def share_of(segments: Sequence[SegmentExtent], cleaned_end: int) -> Share:
-    """Return the uncompacted (dirty) bytes and the total bytes of these segments."""
+    """Return the dirty and total bytes of these segments. Those that end after `cleaned_end` are dirty."""
     dirty = [segment.size for segment in segments if segment.next_offset > cleaned_end]
     return Share(sum(dirty), sum(segment.size for segment in segments))
 

@@ -1,4 +1,4 @@
-"""Runs compaction, scrubbing and hashing in a child process. This is the broker's side of `child`.
+"""Runs compaction, checksum scans and hashing in a child process, whose main program is the `child` module.
 
 Each task gets a new process, started without a shell. If the process dies, the task fails and its caller may
 retry.
@@ -24,8 +24,10 @@ With all CPUs busy, the child gets a tenth of one CPU. A value of 19 would starv
 
 
 class HeavyProcess:
-    """Runs compaction, scrubbing and hashing in child processes, at up to `rate_bytes` per second (-1 = no
-    limit).
+    """Runs compaction, checksum scans and hashing in child processes.
+
+    `rate_bytes` limits each task's disk I/O in bytes per second, or is -1 for no limit. A task may specify
+    its own limit instead.
     """
 
     def __init__(self, rate_bytes: int) -> None:
@@ -71,8 +73,8 @@ async def _request(child: ChildProcess, task: Fields | None) -> Fields:
     try:
         reply = await child.receive()
     except ValueError as error:
-        raise WorkEndedError(f"cannot communicate with the compaction process: {error}") from error
+        raise WorkEndedError(f"cannot communicate with the background log process: {error}") from error
     if reply is None:
-        raise WorkEndedError(f"the compaction process exited with code {await child.wait()}")
+        raise WorkEndedError(f"the background log process exited with code {await child.wait()}")
     result: Fields = json.loads(reply)
     return result

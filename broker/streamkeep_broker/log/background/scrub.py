@@ -1,4 +1,4 @@
-"""Reads all frames of segments and verifies their checksums. Blocking."""
+"""Reads every batch in a list of segments and verifies its checksums, which is called scrubbing. Blocking."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Finds latent corruption by slowly reading all of a broker's logs, one at a time.
 
-Without it, corruption in rarely read data might go unnoticed until the other replicas are damaged too.
+Without this scan, corruption in rarely read data might go unnoticed until the other replicas are damaged too.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class Scrubber:
                 _logger.info("could not finish scanning %s for corruption: %s", log.name, error)
 
     async def scrub(self, log: PartitionLog) -> None:
-        """Verify the checksums of the log's flushed data, and mark the replica as damaged if one is wrong."""
+        """Verify the checksums of the log's segments, and mark the replica as damaged if one is wrong."""
         offset, end_offset = log.log_start_offset, log.flushed_end_offset
         while offset < end_offset and (segments := await _next_segments(log, offset)):
             task = ScrubTask(directory=str(log.path), segments=[file_of(each) for each in segments])

@@ -1,6 +1,7 @@
-"""Dispatches compaction, scrubbing and hashing tasks by name.
+"""Runs a compaction, checksum or hashing task, depending on the task's `kind` field.
 
-Tasks and their results consist of plain values.
+Tasks and their results consist of values that can be serialized as JSON, so that they can be passed to and
+from a child process.
 """
 
 from __future__ import annotations

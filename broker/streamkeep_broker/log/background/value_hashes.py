@@ -14,11 +14,11 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_common.errors import CorruptLogError, OffsetNotAvailableError, StorageFailedError
 
 ATTEMPTS = 5
-"""How often to try, because retention or truncation may remove the files that are being read."""
+"""How many times hashing is attempted. Retention or truncation may remove the files that are being read."""
 
 
 class HashedValues(NamedTuple):
-    """One hash over the last value of each key, and how many keys have one."""
+    """A hash over the last value of each key in a log, and the number of keys that have a value."""
 
     sha256: bytes
     keys: int

@@ -1,1 +1,1 @@
-"""Compaction: a partition's log keeps the last record of each key."""
+"""Log compaction, which removes all but the last record of each key from a partition's log."""

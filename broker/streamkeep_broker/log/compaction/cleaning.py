@@ -1,9 +1,9 @@
 """One compaction pass over a log's files, run outside the broker process. Blocking.
 
 The pass reads the part of the log that is not yet compacted, to map each key to its latest offset. It then
-rewrites all segments up to that point into new files next to the old ones. It does not change the log: the
-broker installs the new segments one at a time, oldest first (see `replacement`). If the key map fills up, the
-rest of the log is left for the next pass.
+rewrites all segments up to the last offset that it read, into new files next to the old ones. It does not
+change the log: the broker installs the new segments one at a time, oldest first (see `replacement`). If the
+key map fills up, the rest of the log is left for the next pass.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from streamkeep_common.records.markers import AbortedBatches, AbortedRanges
 from streamkeep_common.seams import Disk, DiskFile
 
 SYNC_BYTES = 4 * MIB
-"""How much is written between syncs. A large sync would delay every other flush on the disk."""
+"""How many bytes compaction writes between syncs. A large sync would delay every other flush on the disk."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,9 +37,11 @@ class CleaningTask:
     """The input of one compaction pass: the segments to compact, and the limits and times that apply."""
 
     directory: str
-    # They are sealed and committed, and begin with the log's first segment.
     groups: Sequence[Sequence[SegmentFile]]
-    """The segments to compact, in log order. Each inner sequence is merged into one segment."""
+    """The segments to compact, in log order. Each inner sequence is merged into one segment.
+
+    They begin with the log's first segment, are completely flushed, and lie below the last stable offset.
+    """
     cleaned_end: int
     map_bytes: int
     interval_bytes: int
@@ -48,9 +50,11 @@ class CleaningTask:
     drop_below: int
     live_producers: Sequence[int]
     aborted: AbortedRanges = ()
-    # `now_ms` is used instead if it is later.
     stamp_ms: int = 0
-    """The timestamp from which newly compacted tombstones are kept for `delete_retention_ms`."""
+    """The time from which newly compacted tombstones are kept for `delete_retention_ms`.
+
+    `now_ms` is used instead if it is later.
+    """
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)

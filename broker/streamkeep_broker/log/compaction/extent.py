@@ -33,10 +33,12 @@ class Extent(NamedTuple):
     cleaned_end: int
     """This replica's cleaner has removed duplicate keys below this offset. The dirty part starts here."""
     dropped_end: int
-    """Tombstones may be missing below this offset. A follower whose log ends below it would keep deleted
-    keys."""
-    # This includes records that only caused older ones to be removed. The offset exceeds the high watermark
-    # only in a mirror topic, which copies batches that the source cluster has compacted.
+    """The offset below which compaction may have dropped tombstones.
+
+    A follower whose log ends below it could miss those tombstones, and would then keep deleted keys.
+    """
+    # `compacted_end` also covers records that were left unchanged but caused older ones to be removed. It
+    # exceeds the high watermark only in a mirror topic, which copies batches that the source has compacted.
     compacted_end: int
     """The offset below which the log may have been compacted, by this replica or another."""
 
@@ -73,7 +75,7 @@ def recover_extent(
     if is_damaged:
         notes.append(f"{directory}: the compaction state is unreadable; rebuilt from the log")
         scanned = _of_frames(segments)
-    # Truncated offsets will be written again, and must not count as clean then.
+    # Truncated offsets will be reused, and the new records there must not count as compacted.
     extent = Extent._make(min(offset, segments[-1].next_offset) for offset in stored.merged(scanned))
     if is_damaged or extent != stored:
         disk.write_file(directory / COMPACTION_NAME, encode_extent(extent))
@@ -100,10 +102,7 @@ def _of_frames(segments: Sequence[Segment]) -> Extent:
 
 
 def _read(disk: Disk, path: Path) -> Extent | None:
-    """Read a compaction state file.
-
-    Return NEVER (not compacted) if it does not exist, and None if it is damaged.
-    """
+    """Read a compaction state file. Return NEVER (not compacted) if it is missing, or None if damaged."""
     if not disk.exists(path):
         return NEVER
     try:

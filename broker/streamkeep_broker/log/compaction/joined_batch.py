@@ -1,4 +1,7 @@
-"""Merges the surviving records of consecutive batches into one frame. Pure."""
+"""Merges the records that survive compaction in consecutive batches into one batch.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

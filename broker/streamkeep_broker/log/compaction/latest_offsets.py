@@ -1,4 +1,7 @@
-"""Maps each key to its latest offset, within a memory limit. Pure."""
+"""Compaction's offset map, which holds the latest offset of each record key within a memory limit.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ class LatestOffsets:
         self._offsets.pop(None, None)
 
     def survivors(self, keys: Sequence[bytes | None], offsets: Sequence[int]) -> list[int]:
-        """Return the indexes of a batch's records that no later record supersedes."""
+        """Return the indexes of a batch's records that have a key and that no later record supersedes."""
         latest = self._offsets.get
         return [
             index

@@ -34,12 +34,12 @@ _TITLE = "streamkeep replace-segments 1: first base offset, end offset, extent"
 
 
 class Replacement(NamedTuple):
-    """The new segment at `base_offset` replaces all segments from there up to `end_offset`."""
+    """A plan to replace the segments from `base_offset` up to `end_offset` with one compacted segment."""
 
     base_offset: int
     end_offset: int
     extent: Extent
-    """How far the log is compacted after the swap."""
+    """How far the log is compacted once the segments have been replaced."""
 
 
 def cleaned_path(directory: Path, base_offset: int, suffix: str) -> Path:
@@ -122,7 +122,7 @@ def discard_cleaned(disk: Disk, directory: Path) -> None:
     """Delete compaction's temporary files, unless a segment replacement that needs them has begun."""
     if disk.exists(directory / REPLACE_NAME):
         return  # the swap failed halfway: these files may be the only copy, and the next start needs them
-    # Otherwise a power failure could restore a withdrawn order without its files.
+    # Sync first, or a power failure could bring back a removed intent file without the files that it needs.
     disk.sync_directory(directory)
     for name in disk.list_directory(directory):
         if name.endswith(CLEANED_SUFFIX):

@@ -1,16 +1,18 @@
-"""Rewrites a log's stored batches (frames) into their compacted form. Pure.
+"""Rewrites a log's stored batches (frames) into their compacted form.
 
 The output covers the same offsets without gaps, and every surviving record keeps its offset. Small batches
 are merged, and ranges without records become empty batches. Aborted batches are emptied, and committed ones
 become non-transactional.
+
+This module performs no I/O.
 """
 
 # A tombstone is dropped `delete_retention_ms` after this replica first compacted it, which removed all older
-# records of its key. Transaction markers expire in the same way, because only a follower that copied the
-# original batches still needs them. A follower that misses a marker copies the log again. Compaction stays
-# below the last stable offset, so every transaction that it sees has ended. An active producer's last batch,
-# even an empty one or a marker with a sequence number, is kept separate so that new replicas learn the
-# producer's sequence.
+# records of its key. A transaction marker is dropped `delete_retention_ms` after it was appended, because
+# only a follower that copied the original batches still needs it. A follower that misses a marker copies the
+# log again. Compaction stays below the last stable offset, so every transaction that it sees has ended. An
+# active producer's last batch, even an empty one or a marker with a sequence number, is kept separate so that
+# new replicas learn the producer's sequence.
 
 from __future__ import annotations
 
@@ -42,10 +44,12 @@ class Rules(NamedTuple):
 
     now_ms: int
     delete_retention_ms: int
-    # For tombstones at or above this offset, `delete_retention_ms` counts from this pass, even if the leader
-    # compacted them earlier.
     cleaned_end: int
-    """The offset up to which this replica has compacted the log in earlier passes."""
+    """The offset up to which this replica has compacted the log in earlier passes.
+
+    For tombstones at or above it, `delete_retention_ms` counts from this pass, even if the leader compacted
+    them earlier.
+    """
     drop_below: int
     """Tombstones at or above this offset must be kept, because some follower may still need them."""
     last_batches: Mapping[int, int]
@@ -53,9 +57,11 @@ class Rules(NamedTuple):
     keeps the producer's id and sequence numbers, so that duplicates can still be detected.
     """
     aborted: AbortedBatches
-    # `now_ms` is used instead if it is later.
     stamp_ms: int = 0
-    """The timestamp from which newly compacted tombstones are kept for `delete_retention_ms`."""
+    """The time from which newly compacted tombstones are kept for `delete_retention_ms`.
+
+    `now_ms` is used instead if it is later.
+    """
 
 
 class Survivors(NamedTuple):
@@ -63,7 +69,7 @@ class Survivors(NamedTuple):
 
     indexes: list[int]
     tombstones_ms: int
-    """When compaction first saw the surviving tombstones; 0 = there are none."""
+    """When compaction first saw the surviving tombstones, or 0 if no tombstone survives."""
     flags: int
 
 
@@ -79,7 +85,7 @@ class Rewriter:
         self.tombstones_dropped_end = 0
         """The offset after the last tombstone or marker that was dropped."""
         self.has_tombstones = False
-        """Whether any tombstone or marker was kept."""
+        """Whether any tombstone or transaction marker was kept."""
 
     def take(self, frame: bytes, header: FrameHeader) -> list[bytes]:
         """Compact the log's next batch, and return the output batches that are now complete.

@@ -1,4 +1,4 @@
-"""Iterates over the frames of a segment file, for tasks that run outside the broker. Blocking."""
+"""Iterates over the stored batches (frames) of a segment file, for tasks in a child process. Blocking."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_common.seams import Disk
 
 Pace = Callable[[int], None]
-"""Called with the number of bytes read or written. It may sleep to throttle the task."""
+"""A callback that a task calls with the number of bytes read or written. It may sleep to throttle the task.
+"""
 
 SegmentFile = tuple[int, int, int]
-"""A segment in plain values: its base offset, the offset after it, and its size in bytes."""
+"""A segment's base offset, end offset and size in bytes, in a form that can be sent to a child process."""
 
 
 def file_of(segment: Segment) -> SegmentFile:
@@ -25,7 +26,7 @@ def file_of(segment: Segment) -> SegmentFile:
 def frames_of(
     disk: Disk, directory: Path, segment: SegmentFile, pace: Pace
 ) -> Iterator[tuple[FrameWalk, Frame]]:
-    """Yield a file reader and a batch for each batch in a segment file. The reader can load the records.
+    """Yield each batch in a segment file, paired with the `FrameWalk` through which its records can be read.
 
     Raises OSError, or BadFrameError for an invalid or missing batch.
     """

@@ -1,8 +1,10 @@
-"""Tracks the unflushed data of logs that acknowledge without a flush (durability `os`). Pure.
+"""Tracks the unflushed data of logs that acknowledge without a flush (durability `os`).
 
 These logs are flushed whenever a few MiB have accumulated. Otherwise they would all be flushed together every
 few seconds, and that long flush would delay every request that waits for the same disk. If the logs grow
 faster than the disk can write, their producers have to wait.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -14,10 +16,10 @@ from streamkeep_common.limits import MIB
 L = TypeVar("L")
 
 DUE_BYTES: Final = 4 * MIB
-"""The amount of unflushed data that triggers a flush."""
+"""How many bytes may be appended to a disk's `durability=os` logs before a flush is requested."""
 # A disk that writes 100 MB/s flushes this amount in 0.3 s.
 DEEP_BYTES: Final = 32 * MIB
-"""Once a disk has this much unflushed data, producers must wait for flushes."""
+"""The number of unflushed bytes on a disk at which producers must start waiting for flushes."""
 
 
 class Backlog(Generic[L]):
@@ -32,7 +34,7 @@ class Backlog(Generic[L]):
         self._size_bytes = 0
 
     def is_deep(self) -> bool:
-        """Return whether the disk has so much unflushed data that acknowledgements must wait for a flush."""
+        """Return whether at least `DEEP_BYTES` are unflushed, so that producers must wait for flushes."""
         return self._size_bytes >= DEEP_BYTES
 
     def add(self, log: L, size: int) -> list[L]:

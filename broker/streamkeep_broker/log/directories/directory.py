@@ -1,7 +1,9 @@
-"""The state of one log directory: whether it is writable and, if not, why. Pure; callers report events.
+"""The state of one log directory: whether it is writable and, if not, why.
 
 The most severe condition wins: failed, then stalled, then full. A failure is permanent, because the contents
 of the disk are unknown after a failed flush. The other two conditions can clear.
+
+This module performs no I/O. Its callers report disk errors and free space to it.
 """
 
 from __future__ import annotations
@@ -15,8 +17,9 @@ from streamkeep_proto.v1.broker_pb2 import LogDirState
 
 GIB = 1 << 30
 RESUME_FACTOR = 2
-"""A full directory accepts writes again at this multiple of its minimum free space, so that it does
-not flap.
+"""A full directory accepts writes again once its free space exceeds this multiple of the minimum.
+
+The margin keeps the directory from alternating between full and writable.
 """
 
 
@@ -35,11 +38,10 @@ class LogDirectory:
     def __init__(self, path: Path, *, min_free_bytes: int = -1) -> None:
         self.path = path
         self.id = b""
-        """The 16-byte directory id. Empty until the identity is read, which never happens if the disk fails
-        first."""
+        """The 16-byte directory id. It is empty if the identity file has not been read, or could not be."""
         self.space = FileSystemSpace(total=0, free=0)
         self.min_free_bytes = max(min_free_bytes, 0)
-        """Appends are rejected below this much free space. The default depends on the file system's size."""
+        """The free space below which appends are rejected. The default depends on the file system's size."""
         self._has_default_threshold = min_free_bytes < 0
         self._free_now = 0
         self._full = ""
@@ -87,9 +89,7 @@ class LogDirectory:
         return self.state != before
 
     def wrote(self, size: int) -> bool:
-        """Subtract `size` appended bytes from the free space, and return whether that made the directory
-        full.
-        """
+        """Subtract `size` appended bytes from the free space, and return whether the state changed."""
         self._free_now -= size
         if self._full or self._free_now >= self.min_free_bytes:
             return False
@@ -116,9 +116,9 @@ class LogDirectory:
         return self.state != before
 
     def failed(self, what: str, error: OSError) -> bool:
-        """Take the directory offline after a failed write or flush, and return whether its state changed.
+        """Take the directory offline after a disk error, and return whether its state changed.
 
-        `what` names the failed operation in the error message.
+        `what` begins the error message and is followed by the path, as in "A flush of /data failed".
         """
         before = self.state
         self._failed = self._failed or f"{what} {self.path} failed: {error.strerror or error}"
@@ -127,7 +127,7 @@ class LogDirectory:
     def check_appendable(self, topic_min_free_bytes: int = -1) -> None:
         """Raise DiskFullError, DiskStalledError or StorageFailedError if appends are not allowed now.
 
-        A topic may require more free space than the broker does.
+        `topic_min_free_bytes` is the topic's own minimum free space, which may be higher than the broker's.
         """
         if self._failed:
             raise StorageFailedError(self._failed)
@@ -141,7 +141,7 @@ class LogDirectory:
             )
 
     def check_readable(self) -> None:
-        """Raise StorageFailedError if the directory failed."""
+        """Raise StorageFailedError if the directory is offline."""
         if self._failed:
             raise StorageFailedError(self._failed)
 

@@ -1,4 +1,4 @@
-"""Group commit: each flush makes durable everything that was appended while the previous flush ran.
+"""Flushes logs by group commit: each flush covers everything that was appended while the previous one ran.
 
 Each file system has one `Flusher` with its own worker thread, so the event loop never waits for a disk. All
 appends in one iteration of the event loop share a flush. Each log's end offset is noted before the flush
@@ -57,9 +57,7 @@ class Flush(NamedTuple):
     a write error.
     """
     unread: Sequence[Unread] = ()
-    """The file ranges that nobody is expected to read, which are evicted from the page cache after the
-    flush.
-    """
+    """Byte ranges of follower replicas, which are evicted from the page cache after the flush."""
 
     def carry_out(self, disk: Disk, file_system: FileSystem) -> None:
         """Sync the files individually if there are few, and otherwise the whole file system. Blocking.
@@ -119,12 +117,12 @@ class FlushTarget(Protocol):
 
     @property
     def unread(self) -> Sequence[Unread]:
-        """The file ranges that nobody is expected to read, to evict from the page cache after the flush."""
+        """Byte ranges of a follower replica, which are evicted from the page cache after the flush."""
         ...
 
 
 class FlushedLog(Protocol):
-    """A partition log, reduced to the methods with which the flusher starts and completes its flushes."""
+    """The parts of a `PartitionLog` that the flusher uses to start and complete the log's flushes."""
 
     @property
     def path(self) -> Path:
@@ -233,7 +231,7 @@ class Flusher:
             self._arm()
 
     def wrote_behind(self, log: FlushedLog, size: int) -> None:
-        """Count an append that was acknowledged without a flush, and start a flush if enough have
+        """Count an append of `size` bytes to a `durability=os` log, and flush if enough bytes have
         accumulated.
         """
         for each in self.backlog.add(log, size):
@@ -277,7 +275,10 @@ class Flusher:
             await ended
 
     async def settle(self) -> None:
-        """Wait until no flush is running or scheduled, or until one fails."""
+        """Wait until all requested flushes have finished, or until one fails.
+
+        This does not wait for flushes that were postponed for lack of disk space or file descriptors.
+        """
         if self._armed or self._running is not None:
             settled = self._loop.create_future()
             self._settled.append(settled)

@@ -35,7 +35,7 @@ _logger = logging.getLogger(__name__)
 
 
 class DirectoryRefusedError(StreamkeepError):
-    """The broker must not start on this directory; the message says why and what to do."""
+    """A log directory cannot be used until an operator intervenes. The message says why and what to do."""
 
     code = errors_pb2.STORAGE_FAILED
     advice = ""
@@ -60,7 +60,7 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A log directory that this process has locked."""
+    """This process's lock on a log directory, with the directory's identity and shutdown state."""
 
     identity: Identity
     lock: DiskLock
@@ -141,8 +141,8 @@ def note_opened(disk: Disk, path: Path, identity: Identity) -> Identity:
     except OSError as error:
         if error.errno not in OUT_OF_SPACE:
             raise
-        # The next start will assume a reboot and be more willing to treat damage as a torn tail. A full disk
-        # must not keep the broker from serving its data.
+        # The next start will assume a reboot and be more willing to treat damage as an incomplete write.
+        # A full disk must not keep the broker from serving its data.
         _logger.warning("%s is full: could not record the boot id; the next start will assume a reboot", path)
         return identity
     return opened

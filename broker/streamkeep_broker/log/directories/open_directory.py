@@ -1,7 +1,7 @@
-"""A log directory that this process has claimed, and the logs in it.
+"""A log directory that this process has locked, and the logs in it.
 
-It flushes, checkpoints and removes the logs; `maintenance` decides when. Work that may block on the disk runs
-on the volume's worker thread (`Volume.run_blocking`).
+This module flushes, checkpoints and removes the logs, and `maintenance` decides when to do so. Work that may
+block on the disk runs on the file system's worker thread (`Volume.run_blocking`).
 """
 
 from __future__ import annotations
@@ -49,15 +49,17 @@ class OpenDirectory:
         self.removals = removals
         self.logs: dict[str, PartitionLog] = {}
         self.unopened: dict[str, FoundLog] = {}
-        """Logs that exist but could not be opened yet. No new log may be created in their place."""
+        """Logs that exist on disk but could not be opened yet. No new log may be created with their names."""
         self.logs_were_opened = False
         """Whether opening was attempted for every log, so that each is in `logs` or in `unopened`."""
-        # While this is false, a shutdown must not mark the directory as clean, which would hide the crash.
         self.start_is_known = claim.was_stopped_cleanly
-        """Whether the last shutdown was clean, or has been reported to the cluster as unclean."""
+        """Whether the last shutdown was clean, or has been reported to the cluster as unclean.
+
+        While this is false, a shutdown must not mark the directory as clean, because that would hide the
+        crash.
+        """
         self.spare_descriptors: Callable[[], None] = lambda: None
-        """A function that closes idle cached files, to free descriptors for checkpoints and
-        directory syncs.
+        """A function that closes idle cached files, which is called when the broker runs out of descriptors.
         """
         self._disk = disk
         self._checkpointing = asyncio.Lock()
@@ -121,7 +123,7 @@ class OpenDirectory:
     def request_flush(self, log: PartitionLog, *, unhurried: bool) -> None:
         """Schedule a flush of the log if its durability is `fsync` or it has just rolled a segment.
 
-        `unhurried` gives the flush low priority.
+        The flush has low priority if `unhurried` is set or the durability is `os`.
         """
         is_awaited = log.settings.durability == "fsync"
         if not log.is_suspended and (is_awaited or log.needs_flush):
@@ -220,7 +222,9 @@ class OpenDirectory:
         return is_being_removed
 
     def note_gone(self, names: Iterable[str]) -> None:
-        """Record logs that a previous run deleted but that still have entries in the checkpoint file."""
+        """Record the names of logs that no longer exist on disk but still have entries in the checkpoint
+        file.
+        """
         self._leaving |= dict.fromkeys(names, True)
 
     @property
@@ -278,8 +282,8 @@ class OpenDirectory:
         return renamed
 
     def remove_leftovers(self, names: list[str]) -> None:
-        """Schedule the removal of partition directories that a previous run renamed for deletion but did not
-        remove.
+        """Schedule the removal of partition directories that an earlier broker process only renamed for
+        deletion.
         """
         for name in names:
             self.removals.put(partial(self._disk.remove_tree, self.path / name))
@@ -295,7 +299,7 @@ class OpenDirectory:
     # --- stopping ---
 
     async def stop(self) -> None:
-        """Flush and close every log, and leave the directory marked clean if all of that succeeds."""
+        """Flush and close every log, and write the clean-shutdown marker if all of that succeeds."""
         self.flush_unhurried()
         await self.volume.flusher.settle()
         if not self._can_be_left_clean():

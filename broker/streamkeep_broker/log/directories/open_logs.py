@@ -36,7 +36,7 @@ class OpenLogs:
         return len(self._logs)
 
     def get(self, key: Key) -> PartitionLog | None:
-        """The partition's log, if the broker has one."""
+        """Return the partition's log, or None if this broker has no log for it."""
         return self._logs.get(key)
 
     def open_directory_of(self, log: PartitionLog) -> OpenDirectory:
@@ -110,7 +110,9 @@ class OpenLogs:
         kept = max(one, other, key=lambda log: (log.last_epoch, log.log_end_offset))
         left = other if kept is one else one
         _logger.warning(
-            "%s and %s are logs of the same partition; setting the second one aside", kept.path, left.path
+            "%s and %s are logs of the same partition; the second is renamed and no longer used",
+            kept.path,
+            left.path,
         )
         self._log_dirs.pop(left).set_aside(left.path.name)
         return kept

@@ -1,7 +1,7 @@
 """The name of a partition's directory: `<topic>-<partition>.<topic id in hex>`.
 
-The name alone identifies the log, so a directory can never exist without its identity. Because it includes
-the topic id, a topic that is deleted and re-created never picks up its old files.
+The name alone identifies the log, so no separate metadata file is needed. Because it includes the topic id, a
+topic that is deleted and re-created never picks up its old files.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class PartitionName(NamedTuple):
 
 
 def directory_name(topic_id: bytes, topic: str, partition: int) -> str:
-    """The name of the directory of one partition's log."""
+    """Return the name of the directory that holds a partition's log."""
     assert len(topic_id) == ID_BYTES
     if len(topic) > _MAX_TOPIC_CHARACTERS:
         topic = topic[:_MAX_TOPIC_CHARACTERS] + _CUT_MARK

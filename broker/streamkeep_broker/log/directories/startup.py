@@ -1,4 +1,4 @@
-"""The startup steps for log directories: claiming them, listing them and recovering their logs."""
+"""The startup steps for log directories: locking them, listing them and recovering their logs."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class ClaimedDirectory(NamedTuple):
 
 
 Recover = Callable[[Path, Checkpoint], RecoveredLog]
-"""Recovers the log in a directory. Blocking."""
+"""A blocking function that recovers a log, given its partition directory and its checkpoint."""
 
 
 async def claim_directories(
@@ -167,7 +167,7 @@ def _checkpoints(disk: Disk, path: Path) -> dict[str, Checkpoint]:
 async def recover_logs(
     path: Path, logs: Mapping[str, FoundLog], *, recover: Recover, workers: Workers
 ) -> Recovered:
-    """Recover logs of a directory, a few at a time. Raises OSError."""
+    """Recover these logs of the directory `path` on several threads. Raises OSError if the disk fails."""
     names = list(logs)
     threads = [workers.start(f"recover-{number}") for number in range(RECOVERY_WORKERS_PER_DIRECTORY)]
 

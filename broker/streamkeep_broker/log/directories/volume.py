@@ -74,7 +74,7 @@ class Volume:
                 raise
 
     def fail(self, what: str, error: OSError) -> None:
-        """Take all directories offline, because they share the failed file system."""
+        """Take all log directories on this file system offline. `what` names the operation that failed."""
         self._apply(lambda directory: directory.failed(what, error))
 
     def ran_out_of_space(self) -> None:
@@ -115,7 +115,7 @@ class _Removal(NamedTuple):
 
 
 class Removals:
-    """The queue of files on one volume that are no longer served and are removed after a delay.
+    """A queue of a log directory's obsolete files, which are removed after a delay.
 
     The delay lets reads in progress finish. When the disk is full, files are removed without delay.
     """
@@ -142,7 +142,7 @@ class Removals:
         if not due:
             return
         if self._volume.is_full:
-            # The flush of their successors may have just been requested. Waiting for it is safe, because a
+            # Wait for any flush of the segments that follow the removed ones. The wait is bounded, because a
             # full disk takes no appends.
             await self._volume.flusher.settle()
         else:

@@ -1,4 +1,7 @@
-"""The aborted transactions of one partition, searchable by offset range. Pure."""
+"""The aborted transactions of one partition, searchable by offset range.
+
+This module performs no I/O.
+"""
 
 # An entry takes 32 bytes of memory until retention or compaction removes the transaction's records. On disk,
 # each producer snapshot stores the entries of one segment.
@@ -21,9 +24,11 @@ class AbortedTransaction(NamedTuple):
     producer_id: int
     first_offset: int
     marker_offset: int
-    # A search for aborted transactions that start below the offset can therefore stop at this entry.
     stable_offset: int
-    """No transaction that ended after this one starts below this offset."""
+    """An offset below which no transaction that ended after this one starts.
+
+    A search for aborted transactions that start below this offset can therefore stop at this entry.
+    """
 
 
 _WIDTH = len(AbortedTransaction._fields)
@@ -62,7 +67,7 @@ class AbortedIndex:
         return found
 
     def last_marker_before(self, offset: int) -> int:
-        """The offset of the last abort marker below `offset`, or NO_ABORT."""
+        """Return the offset of the last abort marker below `offset`, or NO_ABORT if none exists."""
         count = self._count_before(offset)
         return self._marker_offset(count - 1) if count else NO_ABORT
 

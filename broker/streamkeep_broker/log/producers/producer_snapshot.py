@@ -1,6 +1,8 @@
-"""The `.snapshot` file: the state of all producers at an offset, with a checksum. Pure.
+"""The `.snapshot` file: the state of all producers at an offset, with a checksum.
 
 If the log has had transactions, the file also lists the open ones, and those aborted in the last segment.
+
+This module performs no I/O.
 """
 
 # Older aborted transactions are in earlier snapshots. The file stores the offset of the previous abort

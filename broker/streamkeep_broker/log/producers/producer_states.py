@@ -1,4 +1,4 @@
-"""A partition's producer state, which deduplicates retried batches (KIP-98). Pure.
+"""A partition's producer state, which deduplicates retried batches (KIP-98).
 
 For each producer it keeps the epoch and the last five batches, which is as many as the SDK has in flight.
 Sequence numbers count records, start at 0 in each epoch, and wrap to 0 after 2147483647. Sequences are
@@ -8,6 +8,8 @@ Every transaction has its own producer epoch (KIP-890). Its commit or abort mark
 which fences late batches and resets the sequence. A producer that uses Kafka's transaction protocol v1
 differs: it sends the same epoch, its *client epoch*, in many transactions, and does not reset its sequence.
 Its markers therefore record the next sequence number.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -39,9 +41,7 @@ MIN_FENCE_MS = 600_000
 
 
 class Duplicate(NamedTuple):
-    """The offsets and append time with which a batch was first stored, returned when a producer
-    resends it.
-    """
+    """The original offsets and append time of a batch that a producer has sent again."""
 
     base_offset: int
     next_offset: int
@@ -73,7 +73,7 @@ class ProducerState:
 
 
 class ProducerStates:
-    """All producers of one partition, by id."""
+    """The epochs, recent batches and transactions of all producers that have written to one partition."""
 
     __slots__ = ("_states", "transactions")
 
@@ -97,13 +97,15 @@ class ProducerStates:
         record_count: int,
         client_epoch: int | None = None,
     ) -> Duplicate | None:
-        """Return None if the batch may be appended, or a Duplicate if it already was.
+        """Check a batch's producer epoch and sequence numbers before it is appended.
 
-        `client_epoch` is the epoch that a Kafka producer sent, which may be lower than the coordinator's
-        `producer_epoch`. Sequence numbers restart only with a new client epoch.
+        Returns None if the batch may be appended, or a Duplicate if it is already in the log. `client_epoch`
+        is the epoch that a Kafka producer sent, which may be lower than the coordinator's `producer_epoch`.
+        Sequence numbers restart only with a new client epoch.
 
-        Raises UnknownProducerError (no state, and not a first batch), ProducerFencedError (an older epoch),
-        DuplicateSequenceError (a duplicate too old to locate) or OutOfOrderSequenceError (a gap).
+        Raises UnknownProducerError (an unknown producer whose sequence is not 0), ProducerFencedError (an
+        older epoch), DuplicateSequenceError (a duplicate too old to locate) or OutOfOrderSequenceError (a
+        gap).
         """
         state = self._states.get(producer_id)
         if state is None:
@@ -235,8 +237,11 @@ class ProducerStates:
                 del self._states[producer_id]
 
     def expire(self, now_ms: int, expiration_ms: int) -> None:
-        """Forget the producers whose last batch was appended more than `expiration_ms` ago, except those
-        with an open transaction."""
+        """Forget the producers whose last batch was appended more than `expiration_ms` ago.
+
+        A producer is kept if it has an open transaction, or if its last batch is a transaction marker that is
+        younger than `MIN_FENCE_MS`.
+        """
         oldest_ms = now_ms - expiration_ms
         silent = [key for key, state in self._states.items() if state.batches[-1].append_time_ms < oldest_ms]
         for producer_id in silent:

@@ -1,7 +1,9 @@
-"""The transactions in one log: which are open, which were aborted, how far the log is stable. Pure.
+"""Tracks the open and aborted transactions in one log, and the log's last stable offset.
 
 A transaction is open from its first batch to its marker, and unstable until the high watermark has passed
-that marker. Leaders, followers and recovery all derive this from frame headers.
+that marker. Leaders, followers and recovery all derive this from batch headers.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ class TransactionStates:
         """The open transactions by producer id, oldest first."""
         self.aborted = AbortedIndex()
         self.markers_end = 0
-        """The offset after the last marker; 0 if there was none."""
+        """The offset after the log's last commit or abort marker, or 0 if it has had no marker."""
         # A transaction that starts after and ends before another is omitted, as it makes no difference. That
         # keeps the entries sorted both by first offset and by marker offset.
         self._unreplicated: deque[_Ended] = deque()
@@ -48,9 +50,7 @@ class TransactionStates:
         return transaction is not None and transaction.producer_epoch == producer_epoch
 
     def end(self, producer_id: int, marker_offset: int, *, aborted: bool) -> None:
-        """End the producer's open transaction, if it has one, with the commit or abort marker
-        at this offset.
-        """
+        """End the producer's open transaction, if any, with the commit or abort marker at `marker_offset`."""
         self.markers_end = marker_offset + 1
         transaction = self.open.pop(producer_id, None)
         if transaction is None:

@@ -44,7 +44,10 @@ def write_checkpoints(disk: Disk, directory: Path, checkpoints: Mapping[str, Che
 
 
 def read_checkpoints(disk: Disk, directory: Path) -> dict[str, Checkpoint]:
-    """Return the checkpoints (empty without a file). Raises OSError, or BrokenSealError if damaged."""
+    """Read a log directory's checkpoint file, and return the checkpoints by partition directory name.
+
+    The result is empty if the file does not exist. Raises OSError, or BrokenSealError if the file is damaged.
+    """
     try:
         data = read_beside(disk, directory / FILE_NAME)
     except FileNotFoundError:

@@ -168,9 +168,7 @@ class LogScan:
         )
 
     def _keep(self, segment: Segment, damage: Damage) -> None:
-        """Report a corrupt range without truncating it, and index the next valid batch so that it stays
-        readable.
-        """
+        """Report a corrupt range without truncating it. The next valid batch is indexed to stay readable."""
         assert segment.index is not None
         defect = Defect(segment.path, damage.position, damage.end_position, damage.offset, damage.reason)
         self._findings.add_defect(defect, segment)
@@ -188,25 +186,27 @@ class LogScan:
         segment.size, segment.next_offset = damage.position, damage.offset
 
     def _drop_segments(self, number: int) -> None:
-        """Remove the segments that follow an incomplete write left by a crash.
+        """Remove the segments from index `number` on, because they follow an incomplete write left by a
+        crash.
 
-        Nothing in them was acknowledged.
+        Nothing in them was acknowledged as durable.
         """
         for base_offset in self._files.bases[number:]:
             self._findings.notes.append(
                 f"{self._files.path_of(base_offset)}: removed: the previous segment "
-                "lost its tail in a crash, so nothing in this one was acknowledged"
+                "lost its tail in a crash, so nothing in this one was acknowledged as durable"
             )
             self._files.remove_segment(base_offset)
         del self._files.bases[number:]
 
     def _seal(self, scanned: list[Segment]) -> None:
-        """Sync the scanned inactive segments, whose data may be only in the page cache, and mark them as
-        flushed.
+        """Sync the scanned inactive segments, and mark them as completely flushed (sealed).
+
+        After a process crash, their data may still be only in the page cache.
         """
         if self._findings.defects or not scanned:
             return
-        self._files.sync_names()  # a seal promises that a segment follows
+        self._files.sync_names()  # a sealed segment implies that the next segment's file exists
         for segment in scanned:
             self._files.seal(segment)
             assert segment.index is not None

@@ -51,7 +51,9 @@ class RecoveredFiles:
         return self._offsets_of(START_SUFFIX)
 
     def number_of(self, offset: int) -> int:
-        """Return the index of the segment that holds `offset`, or 0 if none does."""
+        """Return the index in `bases` of the last segment that starts at or below `offset`, or 0 if none
+        does.
+        """
         return max((number for number, base in enumerate(self.bases) if base <= offset), default=0)
 
     def path_of(self, base_offset: int) -> Path:

@@ -1,4 +1,4 @@
-"""Recovers a log's leader epochs and producer state, from their files or from the frames."""
+"""Recovers a log's leader epochs and producer state, from their files or from the log's batches."""
 
 from __future__ import annotations
 
@@ -42,8 +42,7 @@ class SnapshotChain:
         """
 
     def load(self, offset: int, bases: Sequence[int]) -> ProducerStates:
-        """Load the complete producer state as of `offset`. `bases` are the base offsets of the log's
-        segments.
+        """Load the complete producer state as of `offset`. `bases` are the base offsets of the segments.
 
         Raises FileNotFoundError, UnreadableFileError or BrokenSnapshotError if a required snapshot is
         unusable. The caller must then rebuild the state from an earlier snapshot and the log.
@@ -109,8 +108,7 @@ class RecoveredStates:
         self.producers = ProducerStates()
 
     def read_epochs(self) -> bool:
-        """Load the epoch file. Return False if it has no usable epochs, which must then be rebuilt from the
-        log."""
+        """Load the leader epoch file. Return False if it is unusable, so that the epochs must be rebuilt."""
         path = self._directory / LEADER_EPOCHS_NAME
         self.epochs = LeaderEpochs()
         try:
@@ -176,8 +174,7 @@ class RecoveredStates:
         return True
 
     def keep_snapshot(self, offset: int, *, segment_base: int) -> None:
-        """Write the snapshot of the producer state at `offset`, a segment boundary, unless a valid one
-        exists.
+        """Write a producer snapshot for the segment boundary at `offset`, unless a valid one exists.
 
         `segment_base` is the base offset of the segment that ends there. Once retention has removed the
         records below `offset`, the producer state cannot be rebuilt without this snapshot.

@@ -45,7 +45,8 @@ class RecoveredLog:
     names_unsynced: bool
     """Whether the directory's entries may not be durable yet."""
     closed_offset: int = -1
-    """The log end offset at the last shutdown, or -1 unless that saved the indexes and producer state."""
+    """The log end offset at which a clean shutdown saved the indexes and producer state, or -1 if none did.
+    """
     compacted: Extent = NEVER
     cut_epoch: int | None = None
     """For a mirror topic, the leader epoch of the last truncation that the cluster metadata required.
@@ -137,7 +138,7 @@ class _Recovery:
         self._closed_offset = -1
         self._files.remove_before(checkpoint.log_start_offset)
 
-    # --- three ways to begin ---
+    # --- the first step: create, load or scan the log ---
 
     @property
     def is_of_new_log(self) -> bool:
@@ -185,7 +186,7 @@ class _Recovery:
         return end is not None and self._states.knows_epoch_of(end)
 
     def scan(self) -> None:
-        """Rebuild the log's state from its frames after a crash."""
+        """Rebuild the log's state from its batches, after a crash or if the saved state is unusable."""
         scan = LogScan(
             self._files,
             self._states,
@@ -198,7 +199,7 @@ class _Recovery:
         self._segments, self._flushed_end = scan.segments, scan.flushed_end_offset
         self._is_scanned = True
 
-    # --- what all of them end with ---
+    # --- the final checks, which follow each of those ---
 
     def finish(self) -> RecoveredLog:
         log_start_offset = self._find_log_start()
@@ -257,7 +258,8 @@ class _Recovery:
     def _wipe(self, log_start_offset: int) -> None:
         """Remove all segments and restart the log at `log_start_offset`, which is past its last record."""
         self._findings.notes.append(
-            f"{self._path} ends at offset {self._log_end}, below its log start {log_start_offset}; emptied"
+            f"{self._path} ends at offset {self._log_end}, below its log start {log_start_offset}; "
+            "its segments were removed, and it restarts empty at the log start offset"
         )
         for base_offset in self._files.bases:
             self._files.remove_segment(base_offset)

@@ -43,7 +43,7 @@ class Finding(NamedTuple):
 
 
 class StoredBatch(NamedTuple):
-    """A valid batch and the byte position of its frame."""
+    """A valid batch and its byte position in the segment file."""
 
     position: int
     batch: RecordBatch

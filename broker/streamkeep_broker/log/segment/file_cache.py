@@ -27,8 +27,8 @@ class FileClosedError(ValueError):
 class FileCache:
     """Opens files on one disk, keeping at most `capacity` descriptors besides those currently in use.
 
-    Files may be used on any thread, so a lock guards the bookkeeping. It is never held during I/O other than
-    open and close.
+    Files may be used on any thread, so a lock guards the bookkeeping. The lock is never held during I/O other
+    than open and close.
     """
 
     def __init__(self, disk: Disk, *, capacity: int) -> None:
@@ -52,7 +52,10 @@ class FileCache:
             self._close_unused(len(self._open_files), unsynced=False)
 
     def acquire(self, file: CachedFile) -> DiskFile:
-        """Return the underlying open file, which stays open until `release`."""
+        """Return the underlying open file, which stays open until `release` is called.
+
+        Raises FileClosedError if the file's owner has closed it, and OSError if it cannot be opened.
+        """
         with self._lock:
             opened = file.opened
             if opened is None:
@@ -85,7 +88,7 @@ class FileCache:
                 file.lost_unsynced = False
 
     def close(self, file: CachedFile) -> None:
-        """Close the descriptor as soon as it is no longer in use, even if the file is unsynced."""
+        """Close the file permanently. Its descriptor is closed once it is idle, even with unsynced writes."""
         with self._lock:
             file.closed = True
             if file.opened is not None and not file.users:
@@ -148,7 +151,7 @@ class CachedFile:
         self.users = 0
         self.closed = False
         self.version = 0
-        """Incremented on every write. Read it before a sync, and pass that value to `mark_synced`."""
+        """The number of writes so far. Read it before a sync, and pass that value to `mark_synced`."""
         self.synced_version = 0
         self.lost_unsynced = False
         """Whether the descriptor was closed while the file had unsynced writes."""

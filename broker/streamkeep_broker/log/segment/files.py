@@ -1,19 +1,19 @@
 """The names of the files in a partition directory, and helpers to open, read and write them.
 
-00000000000000000100.log            frames; parses as LogSegment
-00000000000000000100.index          the offset index of a sealed segment (see `segment_files`)
-00000000000000000100.index.open     the offset index of an unsealed segment
-00000000000000000100.timeindex      the time index
-00000000000000000100.snapshot       producers and transactions as of that offset
-00000000000000000100.start          an empty marker: the log may start at that offset
-leader-epochs                       where each leader epoch begins
-compaction                          how far the log was compacted (see `compaction.extent`)
-compaction-copied                   the same, for frames that were copied from a leader
-*.cleaned                           compaction output that is not swapped in yet
-replace-segments                    the intent to swap that output in (see `compaction.replacement`)
-begin-anew                          the intent to discard the whole log (see `full_truncation`)
-mirror                              the latest truncation that a mirror's log has applied (see `cut_epoch`)
-lost                                a marker: this log replaces one whose files were lost
+00000000000000000100.log          a segment's record batches; parses as a LogSegment message
+00000000000000000100.index        the offset index of a completely flushed segment (see `segment_files`)
+00000000000000000100.index.open   the offset index of any other segment
+00000000000000000100.timeindex    the time index
+00000000000000000100.snapshot     the state of producers and transactions at that offset
+00000000000000000100.start        an empty marker: retention has deleted the segments below that offset
+leader-epochs                     the start offset of each leader epoch
+compaction                        how far the log has been compacted (see `compaction.extent`)
+compaction-copied                 the same, for batches that arrived already compacted
+*.cleaned                         compaction output that has not replaced the old segments yet
+replace-segments                  the intent to install that output (see `compaction.replacement`)
+begin-anew                        the intent to discard the whole log (see `full_truncation`)
+mirror                            the latest truncation that a mirror's log has applied (see `cut_epoch`)
+lost                              a marker: this log replaces one whose files were lost
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class Files(Protocol):
 
 
 def offset_path(directory: Path, offset: int, suffix: str) -> Path:
-    """Return the path of the file with this offset and suffix."""
+    """Return the path of a segment's file, such as `00000000000000000100.log` for offset 100 and `.log`."""
     return directory / f"{offset:0{OFFSET_DIGITS}d}{suffix}"
 
 
@@ -98,7 +98,10 @@ def offset_of(name: str, suffix: str) -> int | None:
 
 
 def read_beside(disk: Disk, path: Path) -> bytes:
-    """Read an index, snapshot or epoch file. Raises UnreadableFileError or OSError."""
+    """Read one of the small files that are kept beside the segments, such as an index or a snapshot.
+
+    Raises UnreadableFileError if the file is too large or has a bad sector, and OSError for other failures.
+    """
     # These files can be rebuilt from the segments, so a bad sector does not count as a failed disk.
     try:
         if disk.file_size(path) > MAX_BESIDE_BYTES:
@@ -124,9 +127,10 @@ def write_unsynced(files: Files, path: Path, data: bytes, unsynced: list[DiskFil
 
 
 def leftover_names(names: Sequence[str], bases: Sequence[int], log_end_offset: int) -> list[str]:
-    """Return the names of orphaned indexes, obsolete snapshots and unfinished temporary files.
+    """Return those of `names` that are orphaned indexes, obsolete snapshots or unfinished temporary files.
 
-    A snapshot is needed only at a segment's base offset, or at the log end after a clean shutdown.
+    `bases` are the base offsets of the log's segments. A snapshot is needed only at one of those offsets, or
+    at the log end after a clean shutdown.
     """
     known = frozenset(bases)
     return [name for name in names if _is_leftover(name, known, log_end_offset)]

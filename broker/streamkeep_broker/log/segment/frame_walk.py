@@ -21,7 +21,7 @@ _FIXED_FIELDS = (
     rb"\x09.{8}\x15.{4}\x1d.{4}\x21.{8}\x2d.{4}\x35.{4}\x3d.{4}\x45.{4}"
     rb"\x49.{8}\x51.{8}\x59.{8}\x65.{4}\x6d.{4}\x75.{4}"
 )
-# A lookahead, because what looks like a header may begin within what looks like another.
+# The pattern is a lookahead so that matches can overlap: a real header may begin inside a false match.
 _LOOKS_LIKE_HEADER = re.compile(rb"(?=\x0a" + _LENGTH + _FIXED_FIELDS + rb"\x7a" + _LENGTH + rb")", re.DOTALL)
 
 
@@ -35,9 +35,9 @@ class BadFrameError(Exception):
         self.position = position
         self.reason = reason
         self.header = header
-        """The frame's header, if that is valid and the problem lies elsewhere."""
+        """The batch's header if that is valid and the problem lies elsewhere, and otherwise None."""
         self.is_short = is_short
-        """Whether the file ends in the middle of a frame whose header is valid or incomplete."""
+        """Whether the file ends in the middle of a batch whose header is valid or incomplete."""
 
 
 class Frame(NamedTuple):

@@ -1,7 +1,7 @@
-"""The file format of both indexes: a checksummed header followed by columns of numbers.
+"""The file format of the offset index and the time index: a checksummed header, then columns of numbers.
 
-An index can always be rebuilt from its segment, so its file is written once, without syncing. It is trusted
-only if it is intact and matches the segment's exact size.
+An index can always be rebuilt from its segment, so its file is written in one piece and need not survive a
+crash. It is trusted only if it is intact and matches the segment's exact size.
 """
 
 from __future__ import annotations

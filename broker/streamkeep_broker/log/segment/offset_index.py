@@ -1,4 +1,7 @@
-"""The sparse offset index of one segment, which maps offsets to byte positions. Pure."""
+"""The sparse offset index of one segment, which maps offsets to byte positions.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from streamkeep_broker.log.segment.index_file import decode_index, encode_index
 
 MAGIC = b"SKOI"
 MAX_RELATIVE_OFFSET = 2**32 - 1
-"""Offsets are stored relative to the segment's base, in 32 bits."""
+"""The greatest distance of an indexed offset from its segment's base offset, which is stored in 32 bits."""
 
 
 class FrameStart(NamedTuple):

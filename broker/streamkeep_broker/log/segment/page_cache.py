@@ -1,8 +1,8 @@
 """Evicts follower replicas' data from the page cache, to leave room for partitions that this broker leads."""
 
-# With three replicas, two thirds of a broker's writes are follower copies, which nobody reads. Eviction also
-# lets new writes reuse freed pages. In virtual machines that allocate memory on first use, touching a fresh
-# page takes three times as long as the write itself.
+# With three replicas, two thirds of a broker's writes are follower copies, which consumers rarely read.
+# Eviction also lets new writes reuse freed pages. In virtual machines that allocate memory on first use,
+# touching a fresh page takes three times as long as the write itself.
 
 from __future__ import annotations
 
@@ -32,17 +32,15 @@ class Unread(NamedTuple):
     end: int
 
     def evict(self) -> None:
-        """Evict this byte range of a segment file from the page cache. Call this after flushing it.
-        Blocking.
-        """
+        """Evict this byte range from the page cache. Call this after the range has been flushed. Blocking."""
         self.file.drop_cached(self.start, self.end)
 
 
 def take_unread(segment: Segment) -> tuple[Unread, ...]:
-    """Return the next byte range of a follower's active segment that nobody is expected to read.
+    """Return the next byte range to evict from the page cache in a follower's active segment.
 
-    The caller evicts the range from the page cache, and it is not returned again. The segment's last
-    `KEPT_BYTES` are never included. Returns an empty tuple if the range would be smaller than 1 MiB.
+    The same range is not returned again, and the segment's last `KEPT_BYTES` are never included. Returns an
+    empty tuple if the range would be smaller than 1 MiB.
     """
     start = segment.dropped_bytes
     end = min(segment.size - KEPT_BYTES, start + _MOST_BYTES)

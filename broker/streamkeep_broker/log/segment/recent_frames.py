@@ -1,7 +1,7 @@
-"""A cache of recently written frames, for followers and caught-up consumers.
+"""A cache of recently appended batches, from which caught-up followers and consumers are served.
 
-Reading a frame back from the page cache would take a system call for each reader, and its header would have
-to be unpacked and verified. A large frame would also be copied four times.
+Reading a batch back from the page cache would take a system call for each reader, and its header would have
+to be unpacked and verified. A large batch would also be copied four times.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ CAPACITY_BYTES = 8 * MIB
 ENTRY_BYTES = 300
 """The memory overhead of caching one batch, in addition to the batch's own bytes."""
 LARGE_BYTES = 64 * KIB
-"""A frame of this size is returned alone, because joining it with others would copy it."""
+"""A batch of at least this size is returned alone, because joining it with others would copy it."""
 
 
 class RecentFrames:
-    """An in-memory cache of the batches most recently appended to any log of this broker.
+    """An in-memory cache of the batches that this broker has most recently appended as a leader, to any log.
 
     Entries are keyed by Segment object and byte position. Truncation creates new Segment objects, so a
     truncated batch is never returned.

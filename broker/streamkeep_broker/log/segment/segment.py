@@ -1,4 +1,4 @@
-"""One segment: a file of frames that starts at a base offset, and its index."""
+"""One log segment: a file of record batches that starts at a base offset, and its indexes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Defect(NamedTuple):
     position: int
     """The first corrupt byte."""
     end_position: int
-    """Where valid frames resume, or the file size if they do not."""
+    """The byte position at which valid batches resume, or the file size if they do not."""
     offset: int
     """The first offset that cannot be read."""
     reason: str
@@ -46,7 +46,7 @@ class Segment:
         self.next_offset = next_offset
         self.index = index
         self.largest: TimedFrame | None = None
-        """The frame with the greatest timestamp in an inactive segment, once it is known."""
+        """An inactive segment's greatest timestamp and the offset of its batch, or None if not loaded yet."""
         self.defects: tuple[Defect, ...] = ()
         self.dropped_bytes = 0
         """How many bytes from the start have been evicted from the page cache (see `page_cache`)."""
@@ -65,8 +65,7 @@ class Segment:
         return self.largest if self.index is None else self.index.largest
 
     def position_near(self, offset: int) -> int:
-        """Estimate the byte position of `offset`: from the index if it is in memory, else by
-        interpolation."""
+        """Estimate the byte position of `offset` from the index, if it is in memory, or by interpolation."""
         if offset >= self.next_offset:
             return self.size
         if self.index is not None:

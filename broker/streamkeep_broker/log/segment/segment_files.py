@@ -4,7 +4,7 @@ Once a rolled segment is completely on disk, it is *sealed* by renaming `.index.
 failure can cut short an unsealed segment, but damage in a sealed one is corruption.
 """
 
-# Later segments count as flushed only once the rename is durable; see the `segments` module.
+# Data in later segments counts as flushed only once that rename is durable; see the `segments` module.
 
 from __future__ import annotations
 

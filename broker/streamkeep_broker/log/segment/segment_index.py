@@ -1,4 +1,4 @@
-"""The offset index and time index of one segment, updated frame by frame.
+"""The offset index and time index of one segment, updated batch by batch.
 
 Appends, recovery scans and index rebuilds all update them in the same way. Only `catch_up` performs I/O.
 """
@@ -35,9 +35,8 @@ class SegmentIndex:
     def __init__(self, offsets: OffsetIndex, times: TimeIndex) -> None:
         self.offsets = offsets
         self.times = times
-        # A batch's timestamp here is the greatest of its records' timestamps.
         self.first_timestamp_ms = NO_TIMESTAMP
-        """The timestamp of the segment's first non-empty batch, or -1 if unknown."""
+        """The greatest timestamp in the segment's first non-empty batch, or -1 if it is unknown."""
         self.largest_timestamp_ms, self.largest_timestamp_offset = times.last
         self._unindexed_bytes = 0
 
@@ -53,9 +52,9 @@ class SegmentIndex:
     def note(
         self, base_offset: int, position: int, frame_bytes: int, timestamp_ms: int, *, interval_bytes: int
     ) -> None:
-        """Update the indexes for the next batch, whose greatest timestamp is given.
+        """Update the indexes for the segment's next batch, whose greatest timestamp is `timestamp_ms`.
 
-        Adds an entry every `interval_bytes`.
+        The batch gets an index entry if at least `interval_bytes` have been added since the last entry.
         """
         if self._unindexed_bytes >= interval_bytes:
             self.mark(base_offset, position)

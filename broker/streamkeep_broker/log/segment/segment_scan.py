@@ -1,4 +1,4 @@
-"""Scans a whole segment frame by frame and reports damage. The caller decides how to handle it."""
+"""Scans a whole segment batch by batch and reports damage. The caller decides how to handle it."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ class Damage(NamedTuple):
 
     position: int
     end_position: int
-    """Where the next valid frame begins, or the end of the file."""
+    """The byte position at which the next valid batch header begins, or the end of the file."""
     offset: int
     """The offset that was expected at the start of the damaged range."""
     reason: str
     is_short: bool
-    """Whether the range is a frame whose end is missing."""
+    """Whether the file ends in the middle of the damaged batch."""
     following: Frame | None
-    """The next frame with a valid header and the expected offset or a later one, if any."""
+    """The next batch that has a valid header and starts at or above the expected offset, if any."""
     is_unreadable: bool
     """Whether the disk failed to read part of the range."""
 
@@ -74,9 +74,7 @@ class SegmentScan:
             yield frame
 
     def batch(self, frame: Frame) -> RecordBatch:
-        """Return the stored batch `frame` as a RecordBatch message. It must be the batch that was scanned
-        last.
-        """
+        """Return the batch that `items` yielded last, which is `frame`, as a RecordBatch message."""
         return self._walk.batch(frame)
 
     def _check_frame(self, position: int) -> Frame:
@@ -86,7 +84,7 @@ class SegmentScan:
             reason = f"expected offset {self.offset}, but the frame starts at {header.base_offset}"
             raise BadFrameError(position, reason, header)
         if header.leader_epoch < self._leader_epoch:
-            reason = f"leader epoch {header.leader_epoch} after {self._leader_epoch}"
+            reason = f"the leader epoch decreases from {self._leader_epoch} to {header.leader_epoch}"
             raise BadFrameError(position, reason, header)
         self._walk.payload(frame)
         return frame
@@ -118,8 +116,7 @@ class SegmentScan:
 
 
 class PartlyReadableFile:
-    """Reads a file despite bad sectors, returning zeros for the unreadable ranges and recording them as
-    holes.
+    """Reads a file despite bad sectors. Unreadable ranges, called holes, are recorded and read as zeros.
 
     Use it only to scan for damage: code that serves records must fail instead. Raises OSError for any failure
     other than a few bad sectors.

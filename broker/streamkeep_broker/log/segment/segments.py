@@ -1,4 +1,4 @@
-"""The segments of one log: rolling, removal, replacement and the contents of each flush.
+"""The segments of one log: rolling, removing and replacing them, and choosing the files for each flush.
 
 A rolled segment is *sealed* when a mark on disk says that it is completely flushed. Sealing takes two
 flushes. The first makes the segment, its indexes and the directory entries durable. The mark is then written,
@@ -170,9 +170,9 @@ class Segments:
         )
 
     def count_fitting(self, settings: TopicSettings, headers: Sequence[FrameHeader], first: int) -> int:
-        """Return how many frames, starting at index `first`, fit into the active segment."""
+        """Return how many of the batches in `headers`, from index `first` on, fit into the active segment."""
         if not self.active.size:
-            return 1  # later frames are compared with this one's timestamp
+            return 1  # the first batch always fits, and the segment's age is measured from it
         size = 0
         for number in range(first, len(headers)):
             header = headers[number]
@@ -274,7 +274,11 @@ class Segments:
         return segment.largest.timestamp_ms
 
     def remove_first(self, count: int, producers: ProducerStates) -> list[RemovedSegment]:
-        """Detach the oldest `count` segments, rolling first if that would leave none."""
+        """Remove the oldest `count` segments from the log and return them. Their files stay on disk.
+
+        If that would leave no segment, a new one is rolled first. If the disk is too full for that, the
+        active segment is kept.
+        """
         if count == len(self.all) and not self._roll_if_room(producers):
             count -= 1
         removed, self.all = self.all[:count], self.all[count:]
@@ -319,9 +323,11 @@ class Segments:
         return bool(self._unsealed or self.unsynced)
 
     def begin_commit(self, flushed_end_offset: int, *, is_read: bool) -> FlushTarget:
-        """Start a flush, and return the files to sync and the offset that will then be durable.
+        """Start a flush, and return the files to sync and the offset up to which the log will then be
+        durable.
 
-        If `is_read` is false, the flushed data may be evicted from the page cache.
+        `is_read` says whether consumers may read this replica. If not, the result also names a byte range to
+        evict from the page cache.
         """
         # If the previous flush finished a rolled segment, first record on disk that the segment is complete.
         if self._sealable is not None and self._sealable in self._unsealed:

@@ -1,7 +1,9 @@
-"""The sparse time index of one segment, which tells a timestamp search where to start. Pure.
+"""The sparse time index of one segment, which tells a timestamp search where to start.
 
-An entry (T, offset) means that T is the greatest timestamp so far and first appeared in the frame at
-`offset`. Every record before that frame is therefore earlier than T, even if timestamps are out of order.
+An entry (T, offset) means that T is the greatest timestamp so far and first appeared in the batch at
+`offset`. Every record before that batch is therefore earlier than T, even if timestamps are out of order.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ class TimeIndex:
         return len(self._timestamps)
 
     def add(self, timestamp_ms: int, offset: int) -> None:
-        """Add the greatest timestamp so far and its frame's offset, unless it is already indexed.
+        """Add an entry for the greatest timestamp so far and the offset of its batch, unless there is one.
 
         An offset that does not fit in 32 bits, which only corruption produces, is ignored.
         """
