@@ -1,3 +1,1 @@
-"""The broker's part in mirroring topics from another cluster: storing copied batches and truncating
-mirrors.
-"""
+"""The broker's part in mirroring topics from another cluster: storing copied batches and truncating logs."""

@@ -1,10 +1,9 @@
-"""Truncates this broker's replicas of mirror topics as the cluster metadata orders, for example at a
-failover.
+"""Truncates this broker's replicas of mirror topics when the cluster metadata requires it, as at a failover.
 
-Such an order is a *cut*. It has an offset and a leader epoch, and discards the records at and above that
-offset which were written before that epoch. Every replica applies its cuts before it leads or follows in that
-epoch or a later one, and then records the epoch in its directory. A crash in between only repeats the
-truncation, because nothing was appended meanwhile.
+Such a truncation is called a *cut*. It has an offset and a leader epoch, and discards the records at and
+above that offset which were written before that epoch. Every replica applies its cuts before it leads or
+follows in that epoch or a later one, and then records the epoch in its directory. If the broker crashes
+between those two steps, it safely repeats the truncation, because nothing has been appended since.
 """
 
 from __future__ import annotations
@@ -85,9 +84,7 @@ class Cutter:
             task.add_done_callback(partial(self._ended, log))
 
     async def stop(self) -> None:
-        """Cancel the truncations of mirror logs that are in progress. The broker's next start repeats
-        them.
-        """
+        """Cancel the mirror truncations that are in progress. The broker's next start repeats them."""
         await cancel_and_wait(*self._in_progress.values())
 
     async def _cut(self, replica: Replica, cuts: Sequence[MirrorCut]) -> None:
@@ -96,7 +93,7 @@ class Cutter:
             await self._clock.sleep(TRUNCATION_POLL_S)
         try:
             for cut in cuts:
-                # A log that has the cut's epoch has applied the cut, even if the file that says so is lost.
+                # A log that has reached the cut's epoch has applied the cut, even if the epoch was not saved.
                 is_new = cut.leader_epoch > max(log.cut_epoch or 0, log.leader_epochs.latest)
                 if is_new and self._is_usable(log):
                     await apply_cut(self._logs, log, cut)

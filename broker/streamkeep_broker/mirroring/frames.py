@@ -1,4 +1,10 @@
-"""Builds the stored batches (frames) of a mirror's log: copies, abort markers and empty gap fillers. Pure."""
+"""Builds the stored batches (frames) of a mirror topic's log.
+
+These are copies of the source cluster's batches, abort markers, and empty batches that fill gaps in the
+offsets.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -70,9 +76,7 @@ def abort_markers(
 
 
 def empty_frames(base_offset: int, end_offset: int, *, leader_epoch: int, now_ms: int) -> bytes:
-    """Return serialized batches without records that fill the offsets from `base_offset` up to
-    `end_offset`.
-    """
+    """Return serialized empty batches that fill the offsets from `base_offset` to `end_offset` - 1."""
     return b"".join(
         compacted_frame(offset, min(offset + MAX_RECORDS_PER_BATCH, end_offset), Stamp(leader_epoch, now_ms))
         for offset in range(base_offset, end_offset, MAX_RECORDS_PER_BATCH)

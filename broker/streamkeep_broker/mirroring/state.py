@@ -1,4 +1,7 @@
-"""Derives one partition's mirroring state from its topic's metadata (the MirrorRecord). Pure."""
+"""Derives one partition's mirroring state from its topic's metadata (the MirrorRecord).
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +46,7 @@ class PartitionMirror(NamedTuple):
 
     @property
     def is_mirror(self) -> bool:
-        """Whether the partition is a copy from another cluster, which only a mirror link or a failover may
-        write.
-        """
+        """Whether the partition is a copy of one in another cluster, so that clients cannot produce to it."""
         return self.record.state in MIRROR_STATES
 
     @property

@@ -1,1 +1,1 @@
-"""The replicas of this broker: roles, high watermarks, in-sync sets, and reports to the coordinators."""
+"""This broker's replicas: their roles, high watermarks and ISRs, and their reports to the coordinators."""

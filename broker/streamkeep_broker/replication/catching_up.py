@@ -1,7 +1,9 @@
-"""Tracks the replicas that have not been in sync since this broker started. Pure.
+"""Tracks which of this broker's replicas have not yet been in the ISR since the broker started.
 
 A rolling restart must not move on to the next broker until all of them have caught up. A replica that falls
 out of sync later does not block the restart; it shows up in the metrics instead.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations

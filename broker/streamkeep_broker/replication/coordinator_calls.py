@@ -18,7 +18,7 @@ Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
 CALL_TIMEOUT_S = 1.5
-"""A coordinator that takes longer to respond is assumed to be no longer active."""
+"""The timeout of one call. A coordinator that takes longer to respond is assumed to be no longer active."""
 
 RETRY = RetryPolicy(first_wait_ms=50, max_wait_ms=500)
 """The backoff between failed calls to the coordinator. The calls are retried without a time limit."""
@@ -74,7 +74,7 @@ class CallLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self, work: Coroutine[Any, Any, None], on_failure: Callable[[Exception], None]) -> None:
-        """Run `work` in the background."""
+        """Run the coroutine `work` as the background task. `on_failure` is called if it fails."""
         self._task = run_watched(work, on_failure)
 
     async def stop(self) -> None:
@@ -90,7 +90,7 @@ class CallLoop:
         await self._wake_event.wait(timeout_s)
 
     def succeeded(self) -> None:
-        """Reset the backoff."""
+        """Reset the backoff, because a call to the coordinator has succeeded."""
         self._backoff.reset()
 
     async def pause(self) -> None:

@@ -61,9 +61,7 @@ class DamagedReplicaReset:
         task.add_done_callback(partial(self._ended, key))
 
     async def stop(self) -> None:
-        """Cancel the resets of damaged logs that are in progress. The next broker start deals with those
-        logs.
-        """
+        """Cancel the resets that are in progress. The broker's next start recovers the affected logs."""
         for task in list(self._in_progress.values()):
             await cancel_and_wait(task)
 

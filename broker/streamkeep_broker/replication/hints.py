@@ -24,7 +24,7 @@ def leader_hint(image: ClusterImage, partition: PartitionImage) -> LeaderHint | 
 
 def not_hosted_error(image: ClusterImage, topic_id: bytes, number: int, *, broker_id: int) -> StreamkeepError:
     """Return the error that explains why the broker does not host the partition."""
-    if len(topic_id) != ID_BYTES:  # empty, hex or UUID text: newer metadata cannot make it valid
+    if len(topic_id) != ID_BYTES:  # for example, hex or UUID text; a retry would not help
         return InvalidRequestError(f"topic_id has {len(topic_id)} bytes, not {ID_BYTES}")
     if not image.index:
         return NotLeaderError(f"broker {broker_id} has just started and has no metadata yet")

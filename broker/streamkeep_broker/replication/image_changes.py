@@ -1,4 +1,7 @@
-"""Works out which of a broker's replicas a metadata change affects. Pure."""
+"""Works out which of a broker's replicas a metadata change affects.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -29,14 +32,16 @@ def affected_replicas(
 
 
 def removed(delta: ImageDelta) -> Iterator[tuple[TopicImage, PartitionImage]]:
-    """Yield the partitions of deleted topics."""
+    """Yield each partition of the topics that a metadata change deletes, together with its topic."""
     for topic in delta.removed_topics:
         for image in topic.partitions:
             yield topic, image
 
 
 def moved_away(delta: ImageDelta, broker_id: int) -> Iterator[PartitionImage]:
-    """Return the changed partitions that have no replica on this broker."""
+    """Yield the partitions that a metadata change modifies and that have no replica on this broker
+    afterwards.
+    """
     return (image for image in delta.changed_partitions if broker_id not in image.replicas)
 
 

@@ -1,8 +1,8 @@
-"""Sends ISR proposals to the active coordinator (AlterPartition) and reports the outcomes to the leaders.
+"""Sends this broker's proposed ISR changes to the active coordinator (Kafka's AlterPartition).
 
-Each partition decides what to propose and how to handle the outcome. All partitions share one call, and only
-one call is in flight. Lagging replicas are detected every CHECK_INTERVAL_S; replicas that may join are
-proposed immediately.
+Each partition's leader decides what to propose and how to handle the outcome. All partitions share one call,
+and only one call is in flight. Lagging replicas are detected every CHECK_INTERVAL_S; replicas that may join
+the ISR are proposed immediately.
 """
 
 from __future__ import annotations
@@ -193,8 +193,8 @@ class IsrProposer:
     def _settle(self, proposal: Proposal, outcome: AlteredPartition) -> None:
         """Handle the coordinator's answer to one ISR proposal.
 
-        An accepted proposal takes effect with the next metadata update. A rejected one is reconsidered at the
-        next periodic check.
+        An accepted proposal takes effect when it appears in this broker's metadata. A rejected one is
+        reconsidered at the next periodic check, or once the partition's metadata has changed.
         """
         if outcome.error.code == errors_pb2.NONE:
             return

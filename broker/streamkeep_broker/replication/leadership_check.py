@@ -1,9 +1,11 @@
 """Confirms that this broker still leads a partition before it answers a read such as an end offset query.
 
-A leader that is paused or cut off can be replaced without noticing. It can no longer acknowledge writes, but
-it could answer reads from stale state. To rule that out, it obtains one of two proofs after the read arrives.
+A leader that is paused or cut off from the network can be replaced without noticing. It can no longer
+acknowledge writes, but it could answer reads from stale state. To rule that out, it obtains one of two proofs
+after the read arrives.
 
-- Every replica that could have become leader answers a probe (`Leadership.probe`). This needs no coordinator.
+- Every replica that could have become leader confirms that it still follows this broker (`Leadership.probe`).
+  This needs no coordinator.
 - The coordinators report their latest metadata index, and the metadata at that index has the same leader
   epoch. This needs no follower, so it works while replicas are down.
 """
@@ -23,8 +25,7 @@ from streamkeep_common.seams import Clock
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 
 PROBE_WAIT_S = 0.1
-"""How long a leader waits for followers to confirm that it still leads, before also asking the metadata
-quorum.
+"""How long a leader waits for its followers to confirm its leadership before it also asks the coordinators.
 """
 CONFIRM_TIMEOUT_S = 1.5
 """The timeout for confirming leadership.
@@ -53,8 +54,9 @@ class LeadershipCheck:
         self._last_successful_round = 0
 
     async def confirm(self, partition: Partition, leader_epoch: int) -> None:
-        """Confirm that this broker still led the partition in this epoch when the call began, or raise
-        NotLeaderError.
+        """Confirm that this broker still led the partition in `leader_epoch` when this call began.
+
+        Raises NotLeaderError if that cannot be confirmed.
         """
         if errors := await self.confirm_all({partition: leader_epoch}):
             raise errors[partition]

@@ -16,8 +16,8 @@ from streamkeep_broker.replication.partitions import Partitions
 from streamkeep_common.image import ClusterImage, PartitionImage
 from streamkeep_common.tasks import AutoResetEvent
 
-# This normally takes milliseconds. It times out only if no coordinator answers, when waiting longer is
-# useless.
+# Moving leadership normally takes milliseconds. It times out only if no coordinator answers, in which case
+# waiting longer would not help.
 LEAVE_TIMEOUT_S = 0.5
 """How long a stopping broker waits for other brokers to take over the partitions that it leads."""
 

@@ -39,8 +39,8 @@ def append_marker(
 ) -> asyncio.Future[int]:
     """Append a commit or abort marker for the producer, which also fences its epochs below `producer_epoch`.
 
-    The future gives the marker's offset once it is replicated. It gives -1 if no marker was needed, as for a
-    retry or a read-only topic.
+    The returned future gives the marker's offset once it is replicated. It gives -1 if no marker was needed,
+    as for a retry or a read-only topic.
 
     Pass `client_epoch` for a Kafka producer whose sequence numbers continue in its next transaction.
     """

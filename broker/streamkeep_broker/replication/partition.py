@@ -1,8 +1,9 @@
 """One partition replica on this broker: its role, its readable offsets and its readers.
 
 The committed cluster metadata (the image) determines whether the replica leads, follows or has no leader. The
-only role change that it can make by itself is to resign as leader. Leader behaviour is in `leadership`. This
-module knows nothing of streams, RPCs or elections. All calls are made on the event loop.
+only role change that the replica can make by itself is to resign as leader. What a leader does is implemented
+in `leading.leadership`. This module knows nothing of streams, RPCs or elections. All calls are made on the
+event loop.
 """
 
 from __future__ import annotations
@@ -49,9 +50,7 @@ class Reader(Protocol):
         ...
 
     def image_changed(self) -> None:
-        """Called on the leader when the metadata of the partition, or of a broker that replicates it,
-        changes.
-        """
+        """Called on the leader when the metadata of the partition or of a replica's broker has changed."""
         ...
 
 
@@ -158,14 +157,14 @@ class Partition:
 
     @property
     def leaders_watermark(self) -> int:
-        """The high watermark that the leader last sent to this follower, or 0 until it sends one in its
+        """The high watermark that the leader last sent to this follower, or 0 if none has arrived in this
         epoch.
         """
         return self._leaders_watermark
 
     @property
     def waiting(self) -> int:
-        """The number of batches waiting for the high watermark."""
+        """The number of produced batches that are waiting to be replicated before they are acknowledged."""
         return 0 if self.leadership is None else self.leadership.waiting
 
     @property
@@ -185,7 +184,8 @@ class Partition:
         unfenced or has registered again.
         """
         assert image.leader_epoch >= self.leader_epoch, "leader epochs never go back"
-        if self._hint is None or image.leader_epoch >= self._hint.leader_epoch:  # else see `step_down`
+        # `step_down` may have stored a hint that is newer than this metadata.
+        if self._hint is None or image.leader_epoch >= self._hint.leader_epoch:
             self._hint = hint
         self._pending_election = None
         is_new_epoch = image.leader_epoch != self.leader_epoch
@@ -208,11 +208,9 @@ class Partition:
             self._readers.notify_image_changed()
 
     def set_mirror(self, mirror: PartitionMirror) -> None:
-        """Store the partition's new mirroring state. The caller must then `apply` the partition's
-        metadata.
-        """
+        """Store the partition's new mirroring state. The caller must call `apply` afterwards."""
         if self.mirror is None or self.mirror.record.version != mirror.record.version:
-            self.log.compaction_limit = 0  # a cut may have voided the restore point
+            self.log.compaction_limit = 0  # a truncation may have invalidated the previous limit
         self.mirror = mirror
         self.log.is_mirror = mirror.is_mirror
         self.log.skipped_offsets = mirror.skipped_offsets
@@ -229,8 +227,10 @@ class Partition:
             self._lead(image, brokers)
 
     def resign(self, error: StreamkeepError) -> None:
-        """Stop leading for the rest of this epoch, failing pending appends, followers and readers with
-        `error`."""
+        """Stop leading for the rest of this leader epoch.
+
+        Pending appends, follower subscriptions and readers all fail with `error`.
+        """
         self._pending_election = None
         leadership, self.leadership = self.leadership, None
         if leadership is None:
@@ -245,8 +245,8 @@ class Partition:
             callback(self)
 
     def step_down(self, hint: LeaderHint) -> None:
-        """Resign as leader because a follower reported a newer leader, before this broker's metadata shows
-        it.
+        """Resign because a follower has reported a newer leader, which this broker's metadata does not show
+        yet.
 
         Records that were already acknowledged are safe, because the new leader was in the ISR.
         """
@@ -315,8 +315,8 @@ class Partition:
         is_own: bool = False,
         converted: ConvertedRecords | None = None,
     ) -> None:
-        """Append a producer's batch and deliver the outcome to `pending`. `payload` is the batch's record
-        bytes.
+        """Append a producer's batch, whose serialized records are `payload`, and report the outcome to
+        `pending`.
 
         `leader_epoch` is the epoch that the client expects, or 0 for any. `is_own` marks a batch built by
         this broker, which is not validated. `converted` describes a batch from a Kafka producer. This never
@@ -333,7 +333,11 @@ class Partition:
             leadership.append(batch, payload, pending, is_own=is_own, converted=converted)
 
     def check_clients_may_write(self) -> None:
-        """Raise InternalTopicError or ReadOnlyTopicError if clients have never been able to write here."""
+        """Raise an error if clients have never been able to write to this partition.
+
+        The error is InternalTopicError for an internal topic, and ReadOnlyTopicError for a topic that has
+        always been a mirror.
+        """
         # A formerly writable partition passes, even if it is now a mirror. Its leader rejects new batches
         # later, but still acknowledges retries of those that it has stored.
         if self.is_internal:
@@ -342,9 +346,7 @@ class Partition:
             raise read_only_error(self.log.topic, self.mirror.record)
 
     def drops_marker(self, producer_id: int) -> bool:
-        """Return whether to skip writing this producer's transaction marker because the topic is
-        read-only.
-        """
+        """Return whether to skip this producer's transaction marker because the topic is read-only."""
         # A mirror's log must stay identical to the source cluster's. Any other read-only partition stores
         # only the markers of its open transactions, so that its end offset is final once they have ended.
         mirror = self.mirror
@@ -384,8 +386,9 @@ class Partition:
             self.check_leads(claimed_epoch)
 
     def check_leads_in(self, leader_epoch: int) -> Leadership:
-        """Return the leader's state if this broker leads the partition in `leader_epoch`, or raise an
-        error.
+        """Return the leader's state if this broker leads the partition in `leader_epoch`.
+
+        Raises FencedLeaderEpochError, UnknownLeaderEpochError or NotLeaderError otherwise.
         """
         # Check the epoch before the role, so that a request with a newer epoch gets UnknownLeaderEpochError
         # rather than NotLeaderError.
@@ -414,7 +417,9 @@ class Partition:
         self._catch_up_with_leader()
 
     def begin_truncation(self) -> None:
-        """Mark the log as being truncated and disconnect its readers, so that nothing reads it meanwhile."""
+        """Mark the log as being truncated, and disconnect its readers so that none reads it during
+        truncation.
+        """
         self.is_truncating = True
         self.end_readers(self._not_leader())
 
@@ -472,11 +477,11 @@ class Partition:
             check_watermark_known(self.log, self.leadership.epoch_start_offset, self.leader_epoch)
 
     def delete_records(self, before_offset: int) -> None:
-        """Advance the log start to `before_offset`, or to the high watermark if that is -1. It never moves
-        back.
+        """Advance the log start offset to `before_offset`, or to the high watermark if `before_offset` is -1.
 
-        Raises OffsetOutOfRangeError for an offset past the high watermark, InternalTopicError for an
-        internal topic, and ReadOnlyTopicError for a topic that is not writable.
+        The log start offset never moves back. Raises OffsetOutOfRangeError for an offset past the high
+        watermark, InternalTopicError for an internal topic, and ReadOnlyTopicError for a topic that is not
+        writable.
         """
         self.check_clients_may_write()
         if self.mirror is not None and (self.mirror.is_frozen or self.mirror.is_mirror):

@@ -3,9 +3,9 @@
 A log is deleted only if up-to-date metadata shows that its topic was deleted or its replica was moved.
 """
 
-# That means a committed metadata record, or at startup, metadata that is current as of the broker's
-# registration. A snapshot that merely lacks the partition is not enough (NATS #7556 lost live streams that
-# way).
+# Up-to-date metadata is a committed metadata record or, at startup, metadata that is current as of the
+# broker's registration. A snapshot that merely lacks the partition is not enough (NATS #7556 lost live
+# streams that way).
 
 from __future__ import annotations
 
@@ -67,7 +67,9 @@ class Following(Protocol):
 
 
 class Partitions:
-    """The hosted partitions by topic id and number."""
+    """The partition replicas that this broker hosts. It opens, assigns and removes them as the metadata
+    changes.
+    """
 
     def __init__(
         self,
@@ -98,11 +100,9 @@ class Partitions:
         self._partitions: dict[Key, Partition] = {}
         self._failed: dict[Key, StreamkeepError] = {}
         self.on_leadership: list[Callable[[Partition], None]] = []
-        """Called when this broker begins or ceases to lead a partition, and at each new leader epoch."""
+        """Callbacks for when this broker starts or stops leading a partition, or leads it in a new epoch."""
         self._new_directories: set[Key] = set()
-        """The replicas that still have to be created in a newly assigned log directory, after a failed
-        try.
-        """
+        """The replicas whose logs could not yet be created in their newly assigned log directories."""
         self._more_is_due = False
         self._withheld: dict[Key, None] = {}
         """Elected replicas that must not lead yet because their data is lost; see `ReplicaTrouble`."""
@@ -117,10 +117,10 @@ class Partitions:
         return len(self._partitions)
 
     def find(self, topic_id: bytes, partition: int) -> Partition:
-        """Return the hosted partition, whether or not it leads, or raise the reason why it is not hosted.
+        """Return this broker's replica of the partition, or raise an error that says why it has none.
 
-        A replica that failed to open is retried, because the cause (such as too many open files) may have
-        passed.
+        The replica may be a leader or a follower. If it failed to open earlier, that is retried, because the
+        cause (such as too many open files) may have passed.
         """
         key = (topic_id, partition)
         self._create_pending_log(key)
@@ -150,7 +150,7 @@ class Partitions:
         """The number of assigned replicas that cannot be hosted or whose log directory is offline."""
         return len(self._failed) + sum(self._logs.directory_of(each.log).is_offline for each in self)
 
-    # --- image changes ---
+    # --- metadata changes ---
 
     def begin(self, image: ClusterImage) -> None:
         """Start hosting this broker's replicas, and delete the logs that are no longer assigned to it.
@@ -163,7 +163,7 @@ class Partitions:
         self._create_pending_logs()
 
     def apply_entry(self, delta: ImageDelta) -> None:
-        """Apply a committed metadata change, and delete the logs of replicas that it removes from this
+        """Apply a committed metadata change, and delete the logs of the replicas that it takes off this
         broker.
         """
         self._take(delta)
@@ -172,7 +172,7 @@ class Partitions:
             if self._retire(image, error) and self._logs.get(*_key(image)) is not None:
                 deleted.setdefault((topic_of(delta, image), error.message), []).append(image.partition)
                 self._logs.delete(*_key(image))
-        for (name, why), numbers in deleted.items():  # one line each: a topic may have ten thousand
+        for (name, why), numbers in deleted.items():  # one line per topic, which may have many partitions
             _logger.info("deleting %d partitions of %s (%s): %s", len(numbers), name, numbers[:100], why)
         self._create_pending_logs()
 
@@ -377,8 +377,8 @@ class Partitions:
     # --- damaged replicas ---
 
     def reports_accepted(self) -> None:
-        """Let replicas that lost their data take up their roles, now that the coordinator knows of the
-        loss.
+        """Reconsider the elected replicas that were kept from leading until the coordinator knew of their
+        data loss.
         """
         withheld, self._withheld = self._withheld, {}
         for key in withheld:
@@ -420,9 +420,7 @@ class Partitions:
             partition.resign(error)
 
     async def stop(self) -> None:
-        """Stop creating the logs of new replicas, and cancel mirror truncations and resets of damaged
-        replicas.
-        """
+        """Stop creating new replicas' logs, and cancel mirror truncations and resets of damaged replicas."""
         self._pending_logs.clear()
         await self._cutter.stop()
         await self._replica_reset.stop()

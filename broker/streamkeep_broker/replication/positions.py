@@ -1,4 +1,8 @@
-"""Validates a reader's offset, and checks that a leader's high watermark is current. Pure."""
+"""Validates a consumer's fetch offset and isolation level, and checks that a leader's high watermark is
+current.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ def _check_last_read(log: PartitionLog, offset: int, last_read_epoch: int, leade
         raise OffsetOutOfRangeError(
             f"the log of {name} was cut at offset {end_offset}: records of leader epoch "
             f"{last_read_epoch} from there to {offset - 1} were lost and may have been overwritten; "
-            f"seek to {end_offset} to read on from the truncation"
+            f"seek to {end_offset} to continue from the truncation point"
         )
     if 0 < epoch < last_read_epoch:
         raise OffsetOutOfRangeError(

@@ -20,8 +20,10 @@ _UNREADABLE = frozenset(
         errno.ELOOP,
     }
 )
-"""Errors that mean that the data is permanently unreadable. They exclude running out of descriptors, and a
-missing file, which may just have been deleted."""
+"""The errors that mean that a log's data is permanently unreadable.
+
+Running out of descriptors is not one of them. Neither is a missing file, which may just have been deleted.
+"""
 
 _logger = logging.getLogger(__name__)
 

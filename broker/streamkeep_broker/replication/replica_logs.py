@@ -74,7 +74,7 @@ class ReplicaLogs:
         if not any(each.id == directory_id and not each.is_offline for each in self._logs.directories):
             raise StorageFailedError(f"this broker has no usable log directory {directory_id.hex()}")
         _logger.warning(
-            "%s is assigned to log directory %s; the outdated copy in %s is set aside",
+            "%s is assigned to log directory %s; the outdated copy in %s is renamed and no longer used",
             log.name,
             directory_id.hex(),
             self._logs.directory_of(log).path,

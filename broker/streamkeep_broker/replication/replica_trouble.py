@@ -1,7 +1,9 @@
-"""Tracks what is wrong with one replica, and what it must not do as a result. Pure.
+"""Tracks whether a replica's data is corrupt or lost, and whether the replica may therefore lead or follow.
 
 A replica with corrupt or lost data reports that to the coordinator. If other replicas have the data, its log
 is emptied and replicated again.
+
+This module performs no I/O.
 """
 
 # A corrupt replica that is in the ISR or ELR leads or follows as the metadata says. A replica whose files are
@@ -88,7 +90,7 @@ class ReplicaTrouble:
         return self.damage is not Damage.NONE and self._reported_in == _NEVER
 
     def is_reported(self, session: int, partition_epoch: int) -> bool:
-        """Return whether the coordinator has an up-to-date report of this replica's damage or log end."""
+        """Return whether the coordinator has a current report of this replica's damage or log end offset."""
         # A report is repeated for each new session and partition epoch. Once the log may be discarded, that
         # is needed only for an election, or if the replica is back in the ISR or ELR.
         if self._is_reset_allowed and not self.log_end_is_needed and not self._is_member:

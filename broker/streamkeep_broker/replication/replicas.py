@@ -27,7 +27,7 @@ class Observer(following.Observer, Protocol):
     """Receives replication events and records them as metrics."""
 
     def isr_updates_failed(self, count: int) -> None:
-        """Count ISR proposals that were not accepted."""
+        """Count proposed ISR changes that the coordinator rejected or did not answer."""
         ...
 
 

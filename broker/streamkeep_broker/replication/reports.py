@@ -1,8 +1,8 @@
-"""Reports damaged replicas, and the log ends needed for unclean recovery (KIP-966), to the active
-coordinator.
+"""Reports damaged replicas to the active coordinator, and the log end offsets that it needs for elections.
 
-The coordinator keeps reports only in memory. Each report is therefore repeated until it is accepted, again
-when the partition changes, and again in each new session, which may be with another coordinator.
+The offsets are for unclean recovery (KIP-966), which elects the replica with the most complete log. The
+coordinator keeps reports only in memory. Each report is therefore repeated until it is accepted, again when
+the partition changes, and again in each new session, which may be with another coordinator.
 """
 
 from __future__ import annotations
@@ -154,9 +154,7 @@ class ReplicaReports:
             await self._loop.pause()
 
     def _describe(self, partition: Partition) -> ReplicaReport:
-        """Build the report that tells the coordinator where the replica's log ends and whether it is
-        damaged.
-        """
+        """Build the report that tells the coordinator where the replica's log ends and if it is damaged."""
         # For an election, only the records before the first corruption count. A damage report gives the real
         # log end, which shows whether any data is left.
         log, reports_damage = partition.log, self._troubles[partition].reports_damage

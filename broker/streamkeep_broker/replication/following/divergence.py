@@ -1,8 +1,10 @@
-"""Decides how a follower truncates a log that diverges from the leader's (KIP-101, KIP-279). Pure.
+"""Decides how a follower truncates a log that diverges from the leader's (KIP-101, KIP-279).
 
 The follower sends the leader epoch of its last record. The leader responds with its latest epoch that is not
 newer than that one, and with that epoch's end offset. A log is never truncated to the high watermark, which
 the follower does not know exactly.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -25,13 +27,13 @@ class FollowerLog(Protocol):
 
     @property
     def last_epoch(self) -> int:
-        """Leader epoch of the last record, 0 if there is none."""
+        """The leader epoch of the log's last record, or 0 if the log has no records."""
         ...
 
     def epoch_end(self, leader_epoch: int) -> EpochEnd:
         """Return the log's latest epoch that is at most `leader_epoch`, and that epoch's end offset.
 
-        If there is no such epoch, return epoch 0 and the log start offset.
+        If there is no such epoch, return epoch 0 and the start offset of the oldest known epoch.
         """
         ...
 

@@ -1,6 +1,7 @@
 """Manages this broker's follower replicas and their replication streams.
 
-There are two streams to each leader broker: a live one, and a catch-up one for replicas that are far behind.
+There are two streams to each leader broker. The *live* stream carries replicas that are nearly in sync, and
+the *catch-up* stream carries those that are far behind.
 """
 
 from __future__ import annotations
@@ -54,9 +55,7 @@ class FollowingReplicas:
         return len(self._replicas)
 
     def max_lag(self, lane: Lane) -> int:
-        """Return the largest known lag, in records, among the replicas on the live or the catch-up streams
-        (`lane`).
-        """
+        """Return the largest known lag, in records, on the live or the catch-up streams, as `lane` says."""
         return max((each.lag for each in self._replicas.values() if each.lane is lane), default=0)
 
     def follow(self, partition: Partition, leader_id: int, address: str) -> None:

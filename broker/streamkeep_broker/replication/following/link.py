@@ -20,9 +20,7 @@ Hello = Callable[[int], FollowerHello | None]
 
 
 class LeaderLink:
-    """The two replication streams (live and catch-up) to the leader broker `leader_id` at `address`
-    (host:port).
-    """
+    """The live and the catch-up replication stream to one leader broker, whose `address` is host:port."""
 
     def __init__(
         self,
@@ -59,9 +57,7 @@ class LeaderLink:
             stream.address = address
 
     async def stop(self) -> None:
-        """End both replication streams from this leader: the one for new records and the one for catching
-        up.
-        """
+        """Close both replication streams to this leader broker."""
         await asyncio.gather(*(stream.stop() for stream in self._streams.values()))
 
     def _hello_on(self, lane: Lane) -> FollowerHello | None:

@@ -48,9 +48,7 @@ _EXPECTED = (
     UnknownPartitionError,
     UnknownTopicError,
 )
-"""The errors that are not logged, because they occur whenever one broker's metadata briefly lags
-another's.
-"""
+"""The errors that are not logged, because they occur whenever one broker briefly has older metadata."""
 
 EARLY_ACK_BYTES = 2 * 1024 * 1024
 """A follower reports its log end without waiting for a flush once this many bytes are unflushed.
@@ -59,9 +57,11 @@ The leader sends only a limited amount of unacknowledged data, so waiting for a 
 replication. The value is larger than one batch, so that a single batch is reported only after its flush.
 """
 
-# The leader may have advanced the log start offset, which lets the follower delete segments.
 ASKED_WHILE_FULL = 10
-"""A follower with a full disk contacts its leader once per this many retries."""
+"""A follower with a full disk still contacts its leader once per this many retries.
+
+The leader may have advanced the log start offset, which lets the follower delete segments.
+"""
 
 
 Then = Callable[[StreamkeepError | None], None]
@@ -82,14 +82,14 @@ class Observer(Protocol):
         ...
 
     def push_was_corrupt(self) -> None:
-        """Count a push that was corrupted in transit."""
+        """Count a message from the leader whose batches failed their checksums or were incomplete."""
         ...
 
 
 class LogTruncator:
     """Runs the truncations of one follower's log in the background, one at a time.
 
-    Nothing else may change the log meanwhile. `on_failure` is called with unexpected errors.
+    Nothing else may change the log during a truncation. `on_failure` is called with unexpected errors.
     """
 
     def __init__(self, log: PartitionLog, logs: LogManager, on_failure: Callable[[Exception], None]) -> None:
@@ -105,8 +105,8 @@ class LogTruncator:
 
     @property
     def is_gone(self) -> bool:
-        """Whether the broker has deleted this log or stopped using it, so that it must no longer be
-        changed.
+        """Whether the broker has deleted this log or stopped using it, in which case it must not be
+        truncated.
         """
         return self._logs.get(*self._log.key) is not self._log
 
@@ -142,8 +142,11 @@ class LogTruncator:
 
 
 class FollowingReplica:
-    """Replicates one partition from its leader. `on_damaged` is called if the log is found corrupt, and
-    `on_idle` once the replica has stopped following and no longer uses the log."""
+    """Replicates one partition from its leader.
+
+    `on_damaged` is called if the log is found corrupt, and `on_idle` once the replica has stopped following
+    and no longer uses the log.
+    """
 
     def __init__(
         self,
@@ -238,7 +241,7 @@ class FollowingReplica:
         )
 
     def take(self, push: ReplicaPush) -> None:
-        """Handle a message from the leader: append its batches and adopt its high watermark, or end the
+        """Handle a message from the leader, which carries batches and a high watermark or ends the
         subscription.
         """
         state, partition = self._state, self.partition
@@ -280,9 +283,7 @@ class FollowingReplica:
         )
 
     def lost(self) -> None:
-        """Record that the stream to the leader broke. The replica subscribes again when it has
-        reconnected.
-        """
+        """Record that the stream to the leader broke. The replica subscribes again after it reconnects."""
         self._state.lost()
 
     def _append(self, frames: bytes, previous_end_offset: int) -> None:

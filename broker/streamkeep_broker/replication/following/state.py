@@ -1,12 +1,15 @@
-"""The state machine of one partition that follows its leader. Pure: events in, one instruction out.
+"""The state machine of a follower replica. It takes an event and returns the follower's next instruction.
 
-    WAITING ── its stream is open ──► STARTING ── the first push ──► FOLLOWING
-       ▲                                 │ the logs diverge              │ any error
-       │◄─────── it is done ────── TRUNCATING                            │
-       │◄──────── the wait is over ─────────────────────────────────── BROKEN
+    WAITING ── stream has opened ───► STARTING ── leader's first message ──► FOLLOWING
+       ▲                                 │ the logs diverge                      │ any error
+       │◄──── truncation done ───── TRUNCATING                                   │
+       │◄──── backoff is over ──────────────────────────────────────────────── BROKEN
 
-A subscription is for one leader epoch. Pushes of another subscription or epoch are dropped: a former leader
-must never write into the log again (KAFKA-18723).
+A follower *subscribes* to a partition to have the leader send it the partition's batches. A subscription is
+for one leader epoch. Messages for another subscription or epoch are dropped, because a former leader must
+never write into the log again (KAFKA-18723).
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -36,9 +39,7 @@ from streamkeep_proto.v1 import errors_pb2
 from streamkeep_proto.v1.replication_pb2 import FollowEnd
 
 REFUSED = RetryPolicy(first_wait_ms=50, max_wait_ms=1_000)
-"""The backoff after the leader rejects a follower, usually because one broker's metadata briefly lags the
-other's.
-"""
+"""The backoff after the leader rejects a follower, usually because one of them briefly has older metadata."""
 
 DISK = RetryPolicy(first_wait_ms=500, max_wait_ms=1_000)
 """The backoff after a local disk error."""
@@ -57,30 +58,24 @@ class Phase(Enum):
     """The state of a follower replica."""
 
     WAITING = auto()
-    """Waiting for its stream to open."""
+    """The replica is waiting for its stream to the leader to open."""
     STARTING = auto()
     """The subscription was requested, and the leader has not responded."""
     FOLLOWING = auto()
     TRUNCATING = auto()
-    """The log is being truncated on the disk's thread; nothing else may use it."""
+    """The log is being truncated on a worker thread, and nothing else may use it."""
     BROKEN = auto()
-    """Waiting to retry after an error, or for a damaged log to be repaired."""
+    """The replica is waiting to retry after an error, or for its damaged log to be repaired."""
 
 
 class Join(NamedTuple):
-    """Tells the follower to start replicating a partition from its leader.
-
-    `lane` selects one of two streams: the one for up-to-date replicas, or the one for replicas that are
-    catching up.
-    """
+    """The instruction to subscribe to the leader, on the live or the catch-up stream as `lane` says."""
 
     lane: Lane
 
 
 class Wait(NamedTuple):
-    """The instruction to subscribe to the leader again after `wait_s` seconds, because of the
-    error `reason`.
-    """
+    """The instruction to subscribe to the leader again after `wait_s` seconds. `reason` is the error."""
 
     wait_s: float
     reason: StreamkeepError
@@ -106,7 +101,7 @@ class FollowState:
         self.phase = Phase.WAITING
         self.lane = Lane.LIVE
         self.subscription = 0
-        """The number of the current subscription, or 0 if there is none."""
+        """The id of the current subscription to the leader, or 0 if the replica is not subscribed."""
         self.follows = False
         """Whether there is a leader to follow."""
         self.is_damaged = False
@@ -119,7 +114,11 @@ class FollowState:
     # --- choosing a leader ---
 
     def follow(self, leader_epoch: int) -> Join | None:
-        """Start following the leader of this epoch, after any truncation in progress has finished."""
+        """Start following the leader of this epoch, and return the instruction to subscribe to it.
+
+        Returns None during a truncation. In that case `cut` returns the instruction once the truncation is
+        done.
+        """
         assert leader_epoch >= self.leader_epoch, "leader epochs never go back"
         self.leader_epoch = leader_epoch
         self.lane = Lane.LIVE
@@ -193,7 +192,7 @@ class FollowState:
     # --- results and errors ---
 
     def cut(self) -> Join | None:
-        """Record that the truncation has finished, and return the action that resumes replication.
+        """Record that the truncation has finished, and return the instruction to subscribe again.
 
         Returns None if the replica has stopped following in the meantime.
         """
@@ -213,7 +212,7 @@ class FollowState:
         return wait
 
     def retry(self) -> Join:
-        """Subscribe again after a backoff."""
+        """Record that the backoff after an error is over, and return the instruction to subscribe again."""
         assert self.follows and self.phase is Phase.BROKEN and not self.is_damaged
         self._wait_for_stream()
         return Join(self.lane)

@@ -35,9 +35,9 @@ from streamkeep_proto.v1.replication_pb2 import (
 
 RECONNECT = RetryPolicy(first_wait_ms=50, max_wait_ms=200)
 LASTED_S = 1.0
-"""The backoff is reset after a stream that lasted this long."""
+"""A stream that stayed open this long is reopened without a backoff when it ends."""
 UNREGISTERED_S = 0.1
-"""How often to check whether this broker is registered."""
+"""How often an unregistered broker checks whether it has registered, so that it can open its streams."""
 IDLE_S = 10.0
 """A stream without subscriptions is closed after this long."""
 CLOSE_WAIT_S = 0.2
@@ -62,7 +62,7 @@ class Subscriber(Protocol):
     def start(self, subscription: int) -> FollowStart | None:
         """Return the request that starts replicating this partition, or None if it cannot start now.
 
-        `subscription` is the id that the request will have on the stream.
+        `subscription` is the id by which both sides will refer to the partition on this stream.
         """
         ...
 
@@ -75,9 +75,7 @@ class Subscriber(Protocol):
         ...
 
     def lost(self) -> None:
-        """Handle the failure of the stream from the leader. The replica is subscribed again after a
-        reconnect.
-        """
+        """Called when the stream to the leader breaks. The replica is subscribed again after a reconnect."""
         ...
 
 
@@ -109,10 +107,12 @@ class FollowerStream:
         self._waiting: dict[Subscriber, None] = {}
         self._subscribed: dict[int, Subscriber] = {}
         self._moved: dict[Subscriber, None] = {}
-        # The next heartbeat acknowledges them even without a flush. The leader limits the unacknowledged data
-        # on a stream, so one hung disk would otherwise stall all of the stream's partitions.
         self._unflushed: dict[Subscriber, None] = {}
-        """The replicas with appended records that they have not yet acknowledged to the leader."""
+        """The replicas with appended records that they have not yet acknowledged to the leader.
+
+        The next heartbeat acknowledges those records even without a flush. The leader limits a stream's
+        unacknowledged data, so one hung disk would otherwise stall all of the stream's partitions.
+        """
         self._stops: list[FollowStop] = []
         self._last_subscription = 0
         self._to_write = AutoResetEvent()
@@ -233,7 +233,7 @@ class FollowerStream:
                 raise from_proto(response.closing.error)
         self._over.set()
         if not self._is_ending:
-            raise RpcError(Status.UNAVAILABLE, "the leader's broker ended it")
+            raise RpcError(Status.UNAVAILABLE, "the leader's broker closed the stream")
 
     def _check_epoch(self, hello: FollowerHello) -> None:
         """Raise RpcError if this broker's epoch has changed since it sent the stream's first message."""
@@ -298,7 +298,7 @@ class FollowerStream:
 class Silence:
     """A watchdog that detects when a replication stream has received nothing for `SILENCE_S` seconds."""
 
-    # `reason` is empty until then. There is one timer per stream rather than one per message.
+    # `reason` is empty until the watchdog fires. There is one timer per stream rather than one per message.
 
     def __init__(self, clock: Clock) -> None:
         self.reason = ""

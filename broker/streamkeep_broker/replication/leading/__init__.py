@@ -1,1 +1,1 @@
-"""A partition leader's state: its followers, the in-sync set and the high watermark."""
+"""A partition leader's state: its followers, the ISR and the high watermark."""

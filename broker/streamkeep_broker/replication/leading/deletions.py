@@ -1,6 +1,9 @@
-"""Deletions that wait until every in-sync replica has the new log start (Kafka's DelayedDeleteRecords). Pure.
+"""DeleteRecords requests that wait until every in-sync replica has the new log start offset.
 
-The wait ensures that deleted records cannot reappear under a new leader.
+The wait ensures that deleted records cannot reappear under a new leader. This corresponds to Kafka's
+DelayedDeleteRecords.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -11,9 +14,7 @@ from streamkeep_common.errors import StreamkeepError
 
 
 class PendingDeletion(ABC):
-    """A DeleteRecords request that waits for the in-sync replicas. Subclasses receive the
-    result in `done`.
-    """
+    """A DeleteRecords request that waits for the in-sync replicas. Subclasses get the result in `done`."""
 
     @abstractmethod
     def done(self, error: StreamkeepError | None) -> None:
@@ -44,9 +45,7 @@ class Deletions:
         self._waiting.pop(pending, None)
 
     def release(self, least_log_start: int) -> None:
-        """Complete the DeleteRecords requests up to `least_log_start`, the lowest log start offset in the
-        ISR.
-        """
+        """Complete the requests for offsets up to `least_log_start`, the lowest log start in the ISR."""
         for pending in [each for each, wanted in self._waiting.items() if wanted <= least_log_start]:
             del self._waiting[pending]
             pending.done(None)

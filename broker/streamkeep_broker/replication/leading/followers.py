@@ -1,7 +1,9 @@
-"""The leader's view of one partition's followers within one leader epoch. Pure.
+"""The leader's view of one partition's followers within one leader epoch.
 
 It tracks each follower's acknowledged offsets. A follower subscribes to a partition to have its batches
 pushed to it, and only acknowledgements for its newest subscription count.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from streamkeep_common.image import BrokerImage
 
 
 class Subscription(Protocol):
-    """The leader's end of one follower's subscription."""
+    """A follower's standing request to be sent a partition's batches. The leader notifies it of changes."""
 
     @property
     def follower_id(self) -> int: ...
@@ -45,7 +47,7 @@ class Subscription(Protocol):
         ...
 
     def moved(self) -> None:
-        """Called when there is news for the follower other than records, such as a new high watermark."""
+        """Called when the follower needs an update other than records, such as a new high watermark."""
         ...
 
     def ended(self, error: StreamkeepError) -> None:
@@ -77,13 +79,13 @@ class Followers:
     def __len__(self) -> int:
         return len(self._subscriptions)
 
-    # --- image changes ---
+    # --- metadata changes ---
 
     def update(self, directories: Mapping[int, bytes], brokers: Mapping[int, BrokerImage]) -> None:
-        """Forget followers that are no longer replicas, or that have registered again and may have lost
-        records.
+        """Apply new metadata, and forget the followers that are no longer replicas or have registered again.
 
-        `directories` maps each replica's broker id to its log directory, in replica order.
+        A broker that has registered again may have lost records. `directories` maps each replica's broker id
+        to its log directory id, in replica order.
         """
         self._directories = directories
         self._brokers = brokers
@@ -97,8 +99,10 @@ class Followers:
                     subscription.ended(error)
 
     def check(self, follower_id: int, broker_epoch: int) -> None:
-        """Raise ReplicaNotAvailableError or StaleBrokerEpochError unless the metadata lists this follower at
-        this epoch.
+        """Check that the broker is a follower of this partition, and that `broker_epoch` is its current
+        epoch.
+
+        Raises ReplicaNotAvailableError or StaleBrokerEpochError otherwise.
         """
         if follower_id == self._leader_id or follower_id not in self._directories:
             raise ReplicaNotAvailableError(f"broker {follower_id} is not a follower of this partition")
@@ -165,7 +169,7 @@ class Followers:
             del self._subscriptions[subscription.follower_id]
 
     def end_all(self, error: StreamkeepError) -> None:
-        """End every subscription."""
+        """Remove every follower's subscription, and notify each of `error`."""
         subscriptions, self._subscriptions = self._subscriptions, {}
         for subscription in subscriptions.values():
             subscription.ended(error)
@@ -173,12 +177,11 @@ class Followers:
     # --- compaction ---
 
     def copied_up_to(self) -> int | None:
-        """Return the lowest log end among the subscribed followers, or None if there are none."""
+        """Return the lowest log end offset among the subscribed followers, or None if none is subscribed."""
         return min((self._progress[each].log_end_offset for each in self._subscriptions), default=None)
 
     def tombstones_dropped(self, end_offset: int) -> None:
-        """End the subscriptions of followers that are behind `end_offset`, below which tombstones were
-        dropped.
+        """Record that compaction dropped tombstones below `end_offset`, and unsubscribe followers behind it.
 
         Such a follower would never see those tombstones and would keep the deleted keys, so it must copy the
         log again.
@@ -220,7 +223,7 @@ class Followers:
             progress.note_caught_up(end, leader_end=leader_end, now_s=now_s)
 
     def restart_lag(self, follower_id: int, now_s: float) -> None:
-        """Reset the lag timer of a follower that has joined the ISR, so that it gets the full
+        """Reset the lag timer of a follower that has just joined the ISR, to give it the full
         `replica_lag_ms`.
         """
         progress = self._progress.get(follower_id)
@@ -228,9 +231,7 @@ class Followers:
             progress.caught_up_s = now_s
 
     def candidates(self, durability: Durability) -> list[Candidate]:
-        """Return the state of each follower, in replica order, for deciding which of them
-        belong in the ISR.
-        """
+        """Return the state of each follower, in replica order, for deciding which ones belong in the ISR."""
         return [self._candidate(each, durability) for each in self._directories if each != self._leader_id]
 
     def _candidate(self, follower_id: int, durability: Durability) -> Candidate:

@@ -1,4 +1,7 @@
-"""Computes the high watermark from replica ids and acknowledged log end offsets. Pure."""
+"""Computes the high watermark from replica ids and acknowledged log end offsets.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

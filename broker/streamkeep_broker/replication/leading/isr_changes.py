@@ -1,7 +1,9 @@
-"""Decides which replicas leave and join the ISR, and when to propose the change. Pure.
+"""Decides which replicas leave and join the ISR, and when to propose the change.
 
 The leader proposes a change, and the coordinator commits it if the partition epoch is unchanged (KIP-497).
 The change takes effect when it appears in the leader's metadata. At most one proposal is in flight.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -11,8 +13,9 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 NEAR_S = 0.2
-"""If a follower outside the ISR was caught up this recently, the high watermark is paused so that it can
-join.
+"""A follower outside the ISR that was caught up this recently counts as only slightly behind.
+
+The leader briefly pauses the high watermark so that such a follower can reach it and join the ISR.
 """
 HOLD_S = 0.4
 HOLD_EVERY_S = 5.0
@@ -23,18 +26,14 @@ class Candidate(NamedTuple):
 
     broker_id: int
     live: bool
-    """Whether its broker is registered and unfenced in the leader's image."""
+    """Whether the follower's broker is registered and unfenced, according to the leader's metadata."""
     # The coordinator rejects an ISR change as a whole, so one ineligible replica would block other changes.
     has_good_directory: bool
     """Whether the replica's log directory is online, and neither stalled nor full."""
     follows: bool
-    """Whether the follower has asked this leader for the partition's records since its broker last
-    registered.
-    """
+    """Whether the follower is currently subscribed to the partition, so that the leader sends it records."""
     acknowledged_end: int | None
-    """The offset up to which the follower has acknowledged records, or None if it has not subscribed in this
-    epoch.
-    """
+    """The offset up to which the follower has acknowledged records, or None if it has not subscribed yet."""
     caught_up_s: float
     seen_caught_up_s: float = -math.inf
     """When the follower was last seen to have the leader's whole log; minus infinity if it never was."""
@@ -44,9 +43,7 @@ class Candidate(NamedTuple):
 
     @property
     def is_fit(self) -> bool:
-        """Whether the follower is live, has a healthy disk and is replicating, as it must be to
-        join the ISR.
-        """
+        """Whether the follower is live, has a healthy disk and is replicating, as the ISR requires."""
         return self.live and self.has_good_directory and self.follows and self.acknowledged_end is not None
 
 
@@ -54,9 +51,11 @@ class IsrRules(NamedTuple):
     """The conditions that a follower must meet to join or stay in the ISR."""
 
     leader_end: int
-    # The greater of the high watermark and the leader epoch's start offset.
     joining_end: int
-    """The offset that a follower must reach to join the ISR."""
+    """The offset that a follower must reach to join the ISR.
+
+    It is the greater of the high watermark and the leader epoch's start offset.
+    """
     now_s: float
     replica_lag_s: float
     log_start_offset: int = 0
@@ -71,9 +70,10 @@ class IsrRules(NamedTuple):
         return times_s[min(self.required, len(times_s)) - 1]
 
     def may_stay(self, candidate: Candidate, pace_s: float) -> bool:
-        """Return whether a follower may stay in the ISR: it is live, and does not lag too much.
+        """Return whether a follower may stay in the ISR: it is live, and lags by at most `replica_lag_s`.
 
-        If the follower is making progress, its lag is measured at the time `pace_s` rather than now.
+        If the follower is making progress, its lag is measured at the time `pace_s` (see the method of that
+        name) rather than now.
         """
         # This keeps followers in the ISR when all are equally slow. Removing them would not speed up writes,
         # and could take the ISR below its minimum size.
@@ -127,9 +127,7 @@ class IsrChanges:
         return self.additions + self._held_for
 
     def commit(self, committed: Sequence[int], partition_epoch: int) -> None:
-        """Adopt the committed ISR from the metadata. A higher partition epoch discards any pending
-        proposal.
-        """
+        """Adopt the committed ISR from the metadata. A higher partition epoch discards pending proposals."""
         assert partition_epoch >= self.partition_epoch, "partition epochs never go back"
         self.committed = tuple(committed)
         if partition_epoch == self.partition_epoch:
@@ -159,8 +157,9 @@ class IsrChanges:
         return wanted if changed or self._unsettled or completes_move else None
 
     def begin_hold(self, candidates: Iterable[Candidate], rules: IsrRules) -> None:
-        """Pause the high watermark so that slightly lagging followers can join the ISR, unless it was paused
-        recently.
+        """Pause the high watermark if slightly lagging followers could then join the ISR.
+
+        It is paused at most once every `HOLD_EVERY_S` seconds.
         """
         if self._held_for or rules.now_s - self._held_since_s < HOLD_EVERY_S:
             return
@@ -187,7 +186,7 @@ class IsrChanges:
     def refused(self) -> None:
         """Record that the coordinator definitely did not apply the ISR change that was in flight."""
         if not self.in_flight:
-            return  # the image has changed in the meantime
+            return  # newer metadata has already discarded the proposal
         self.in_flight = False
         if not self._unsettled:
             self.additions = ()

@@ -1,7 +1,7 @@
 """A leader's state for one leader epoch: pending appends, followers, the ISR and the high watermark.
 
-It applies the rules of `in_sync` and `isr_changes` to its log. Acknowledgements that arrive after the epoch
-has ended are ignored. It knows nothing of streams or readers.
+It applies the rules of the modules `in_sync` and `isr_changes` to the leader's log. Acknowledgements that
+arrive after the epoch has ended are ignored. This module knows nothing of streams or readers.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ from streamkeep_proto.v1.records_pb2 import RecordBatch
 class Probes:
     """The probes by which a leader learns that its followers have not moved on to a later leader epoch.
 
-    Probes are numbered within one leader epoch. Every push carries the latest number and followers echo it,
-    so an echo proves that the follower was still in this epoch after that probe began.
+    Probes are numbered within one leader epoch. Every message to a follower carries the latest number, and
+    the follower echoes it. An echo proves that the follower was still in this epoch after that probe began.
     """
 
     def __init__(self) -> None:
@@ -94,9 +94,11 @@ class Leadership:
     ) -> None:
         self.leader_epoch = image.leader_epoch
         self.epoch_start_offset = log.log_end_offset
-        # Retries of batches that were produced before the topic became read-only are still acknowledged.
         self.read_only: ReadOnly | None = None
-        """The state for rejecting writes while the topic is read-only, or None if it is writable."""
+        """The state for rejecting writes while the topic is read-only, or None if it is writable.
+
+        Retries of batches that were produced before the topic became read-only are still acknowledged.
+        """
         self._image = image
         self._log = log
         self._logs = logs
@@ -123,7 +125,7 @@ class Leadership:
 
     @property
     def waiting(self) -> int:
-        """The number of batches waiting for the high watermark."""
+        """The number of produced batches that are waiting to be replicated before they are acknowledged."""
         return len(self._waiters)
 
     @property
@@ -131,7 +133,7 @@ class Leadership:
         """The number of subscribed followers."""
         return len(self._followers)
 
-    # --- image and disk events ---
+    # --- metadata and disk events ---
 
     def update(self, image: PartitionImage, brokers: Mapping[int, BrokerImage]) -> None:
         """Apply newer metadata of the partition within the same leader epoch."""
@@ -147,7 +149,7 @@ class Leadership:
         self._propose_additions()
 
     def check_waiters(self) -> None:
-        """Fail pending appends while too few replicas are in sync: they cannot be acknowledged."""
+        """Fail the pending appends if the ISR is below min ISR, because they cannot be acknowledged then."""
         if self._waiters and self._lacks_replicas():
             self._waiters.fail(NotEnoughReplicasAfterAppendError(self._describe_isr_shortage()))
 
@@ -173,8 +175,9 @@ class Leadership:
         is_own: bool = False,
         converted: ConvertedRecords | None = None,
     ) -> None:
-        """Append a batch, and complete `pending` once it is replicated or rejected. See
-        `Partition.append`.
+        """Append a batch, and complete `pending` when it is replicated or rejected.
+
+        The arguments are those of `Partition.append`.
         """
         needed_end = 0
         try:
@@ -205,9 +208,7 @@ class Leadership:
         *,
         is_own: bool,
     ) -> int:
-        """Append a batch, and return the offset that the high watermark must reach before it is
-        acknowledged.
-        """
+        """Append a batch, and return the offset that the high watermark must reach to acknowledge it."""
         if self._lacks_replicas():
             raise NotEnoughReplicasError(self._describe_isr_shortage())
         log = self._log
@@ -219,10 +220,10 @@ class Leadership:
             else:
                 stored = self._check_produced(batch, payload, converted, now_ms=now_ms)
         if stored is None:
-            if log.settings.timestamp_type != "append":  # Then the append time only serves for expiry.
+            if log.settings.timestamp_type != "append":  # the append time is then used only for expiry
                 now_ms = self._logs.retention_clock.stamp_ms()
             stored = self._logs.append(log, batch, payload, leader_epoch=self.leader_epoch, now_ms=now_ms)
-            # notify before flushing locally, since their flushes start later
+            # Notify the followers before flushing locally, because their flushes can only start later.
             for subscription in self._followers:
                 subscription.appended()
             self._logs.request_flush(log)
@@ -231,10 +232,10 @@ class Leadership:
         return stored.next_offset
 
     def append_frames(self, frames: bytes) -> None:
-        """Append frames, if there are any, that already have their offsets and this leader epoch.
+        """Append serialized batches (frames) that already have their offsets and this leader epoch.
 
-        This is how a mirror's leader stores batches. Raises NotEnoughReplicasError, or the errors of
-        `LogManager.append_frames`.
+        This is how a mirror's leader stores batches. `frames` may be empty. Raises NotEnoughReplicasError, or
+        the errors of `LogManager.append_frames`.
         """
         if not frames:
             return
@@ -251,7 +252,10 @@ class Leadership:
             self._logs.request_flush(log)
 
     def wait_for_log_end(self, pending: PendingAppend) -> None:
-        """Complete `pending` once the whole log is replicated. It fails at once if writes are failing now."""
+        """Complete `pending` once everything that is now in the log is replicated.
+
+        It fails immediately if it would have to wait while the disk has failed or the ISR is below min ISR.
+        """
         self.wait(pending, self._log.log_end_offset)
         if self._failure is not None:
             self._waiters.fail(self._failure)
@@ -273,7 +277,7 @@ class Leadership:
             stored = self._find_stored(batch, converted)
         except DuplicateSequenceError:
             raise
-        except StreamkeepError:  # such as the gap in the sequence that the previous refusal has left
+        except StreamkeepError:  # such as a sequence gap, left by the rejection of the previous batch
             stored = None
         if stored is None:
             raise read_only_error(self._log.topic, read_only.record)
@@ -282,9 +286,7 @@ class Leadership:
     def _check_produced(
         self, batch: RecordBatch, payload: bytes, converted: ConvertedRecords | None, *, now_ms: int
     ) -> Duplicate | None:
-        """Validate a producer's batch. Return its original offsets if it is a duplicate, and
-        otherwise None.
-        """
+        """Validate a producer's batch. Return its original offsets if it is a duplicate, or else None."""
         try:
             if converted is None:
                 check_produced_batch(batch, payload, settings=self._log.settings, now_ms=now_ms)
@@ -371,8 +373,10 @@ class Leadership:
     # --- followers ---
 
     def check_follower(self, follower_id: int, broker_epoch: int) -> None:
-        """Raise ReplicaNotAvailableError or StaleBrokerEpochError unless the metadata lists this follower at
-        this epoch.
+        """Check that the broker is a follower of this partition, and that `broker_epoch` is its current
+        epoch.
+
+        Raises ReplicaNotAvailableError or StaleBrokerEpochError otherwise.
         """
         self._followers.check(follower_id, broker_epoch)
 
@@ -432,7 +436,7 @@ class Leadership:
         return is_behind and not self._followers.has_copied_all(follower_id)
 
     def copied_up_to(self) -> int | None:
-        """Return the lowest log end among the subscribed followers, or None if there are none."""
+        """Return the lowest log end offset among the subscribed followers, or None if none is subscribed."""
         return self._followers.copied_up_to()
 
     def tombstones_dropped(self, end_offset: int) -> None:
@@ -473,9 +477,7 @@ class Leadership:
 
     @property
     def has_followers_without_probes(self) -> bool:
-        """Whether any follower runs a version too old to answer requests to confirm this broker's
-        leadership.
-        """
+        """Whether any follower runs a version that is too old to confirm this broker's leadership."""
         return not all(each.answers_probes for each in self._followers)
 
     def _possible_successors(self) -> set[int]:
@@ -493,7 +495,7 @@ class Leadership:
         clean = (*self._isr.committed, *self._isr.additions, *self._image.elr)
         return set(self._image.replicas if may_be_any else clean) - {self._image.leader}
 
-    # --- the in-sync set ---
+    # --- the ISR ---
 
     def wanted_isr(self, now_s: float) -> list[InSyncMember] | None:
         """Return the ISR to propose now, or None if there is nothing to propose.
@@ -507,7 +509,7 @@ class Leadership:
         self._followers.note_caught_up(durability, leader_end=log.log_end_offset, now_s=now_s)
         candidates = self._followers.candidates(durability)
         if self._isr.end_hold(now_s):
-            self.advance()  # first: a replica that joins must have everything below the new watermark
+            self.advance()  # before `_rules`, because a joining replica must reach the new high watermark
         rules = self._rules(now_s)
         self._isr.begin_hold(candidates, rules)
         # A reassignment is completed by an ISR proposal (KIP-455), even if no replica has to join.
@@ -576,5 +578,5 @@ class Leadership:
 
 
 def _directories(image: PartitionImage) -> dict[int, bytes]:
-    """The log directory of each replica, by broker."""
+    """Return the log directory id of each replica, keyed by broker id."""
     return dict(zip(image.replicas, image.directory_ids, strict=True))

@@ -1,4 +1,7 @@
-"""Batches that were appended and wait for the high watermark. Pure; knows neither logs nor streams."""
+"""Produced batches that are waiting for the high watermark before they are acknowledged.
+
+This module performs no I/O. It knows nothing of logs or streams.
+"""
 
 from __future__ import annotations
 
@@ -53,8 +56,7 @@ class PendingAppends:
         return len(self._queue)
 
     def add(self, pending: PendingAppend, needed_end: int) -> None:
-        """Complete `pending` once the high watermark reaches `needed_end` and all earlier batches are
-        complete."""
+        """Complete `pending` after all earlier batches, once the high watermark reaches `needed_end`."""
         queue = self._queue
         if queue:
             needed_end = max(needed_end, queue[-1].needed_end)
@@ -72,9 +74,10 @@ class PendingAppends:
     def fail(self, error: StreamkeepError) -> None:
         """Fail all pending batches with `error`. Batches that were already rejected keep their own error.
 
-        A DuplicateSequenceError is overwritten too, because clients would treat it as a success.
+        The exception is DuplicateSequenceError, which is replaced because clients would treat it as a
+        success.
         """
-        # The original of a duplicate batch may not have been replicated.
+        # A duplicate must not count as a success, because the original batch may not have been replicated.
         while self._queue:
             pending = self._queue.popleft()
             if pending.error is None or isinstance(pending.error, DuplicateSequenceError):

@@ -1,4 +1,7 @@
-"""Selects an in-sync replica in the consumer's rack to fetch from (KIP-392). Pure."""
+"""Selects an in-sync replica in the consumer's rack to fetch from (KIP-392).
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 

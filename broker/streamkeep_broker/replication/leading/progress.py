@@ -1,4 +1,7 @@
-"""A follower's replication progress, as tracked by its leader. Pure."""
+"""A follower's replication progress, as tracked by its leader.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -91,8 +94,10 @@ class FollowerProgress:
         return self.flushed_end_offset if durability == "fsync" else self.log_end_offset
 
     def note_caught_up(self, acknowledged_end: int, *, leader_end: int, now_s: float) -> None:
-        """Update when the follower was last caught up. Call this after acknowledgements, and regularly
-        while idle."""
+        """Update the time at which the follower was last caught up with the leader's log end offset.
+
+        Call this after each acknowledgement, and regularly while the partition is idle.
+        """
         if acknowledged_end > self._noted_end:
             self._noted_end, self.advanced_s = acknowledged_end, now_s
         marks = self._marks

@@ -1,1 +1,1 @@
-"""The leader's side of a replication stream, which pushes frames to one follower broker."""
+"""The leader's side of replication, which pushes batches to follower brokers as they are appended."""

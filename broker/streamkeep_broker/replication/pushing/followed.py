@@ -27,9 +27,11 @@ from streamkeep_common.records.compacted import rest_of_frame
 from streamkeep_common.records.frame import unpack_header
 from streamkeep_proto.v1.replication_pb2 import EpochEndOffset, FollowEnd, FollowerHello, FollowStart
 
-# A follower that is about to join the ISR is not moved, because the high watermark waits for it.
 FAR_BEHIND_BYTES = 16 * MIB
-"""The lag above which a follower outside the ISR is moved to a separate, rate-limited stream."""
+"""The lag above which a follower outside the ISR is moved to the separate, rate-limited catch-up stream.
+
+A follower that is about to join the ISR is not moved, because the high watermark waits for it.
+"""
 
 CAUGHT_UP_BYTES = MIB
 """A follower that lags by less than this moves from the catch-up stream to the live stream.
@@ -93,9 +95,7 @@ class FollowedPartition:
 
     @property
     def rate_bytes(self) -> int:
-        """The topic's rate limit in bytes per second if the follower is catching up, or else -1 (no
-        limit).
-        """
+        """The topic's rate limit in bytes per second on the catch-up stream, or -1 if no limit applies."""
         return self.log.settings.catch_up_rate_bytes if self._hello.catch_up else -1
 
     def bytes_after(self, offset: int) -> int:
@@ -107,10 +107,9 @@ class FollowedPartition:
         return segment.position_near(offset) if position is None else position
 
     def belongs_elsewhere(self, offset: int) -> FollowEnd | None:
-        """Return an instruction to switch between the live and catch-up streams, or None if no switch is
-        needed.
+        """Return an instruction to switch between the live and catch-up streams, or None to stay on this one.
 
-        `offset` is the follower's log end.
+        `offset` is the follower's log end offset.
         """
         behind_bytes = self.bytes_after(offset)
         if self._hello.catch_up:
@@ -193,7 +192,7 @@ async def read_from(followed: FollowedPartition, next_offset: int, *, max_bytes:
     """
     log, cursor = followed.log, followed.cursor
     if cursor.position_of(log.segments[-1], next_offset) is not None and next_offset >= log.log_start_offset:
-        # The previous slice ended here, so a frame begins here.
+        # The previous read ended at this offset, so a batch begins here.
         return await log.read(next_offset, max_bytes=max_bytes, end_offset=log.log_end_offset, cursor=cursor)
     place = await _readable_offset(log, next_offset)
     data, end = await log.read(place, max_bytes=max_bytes, end_offset=log.log_end_offset, cursor=cursor)
@@ -214,8 +213,10 @@ async def _readable_offset(log: PartitionLog, next_offset: int) -> int:
 
 
 async def _first_frame_at(log: PartitionLog, offset: int) -> int:
-    """Return the base offset of the frame that contains `offset`. A leader's log may start inside a frame,
-    but a follower must copy whole frames."""
+    """Return the base offset of the batch that contains `offset`.
+
+    A leader's log start offset may lie inside a batch, but a follower must copy whole batches.
+    """
     if offset in {log.log_end_offset, log.segments[0].base_offset}:
         return offset
     slice_ = await log.read(offset, max_bytes=1, end_offset=log.log_end_offset)

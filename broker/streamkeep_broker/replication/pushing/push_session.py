@@ -1,7 +1,9 @@
-"""Decides which partition a leader sends next on a replication stream. Pure.
+"""Decides which partition a leader sends next on a replication stream.
 
 Partitions for which the follower is in the ISR, or about to join it, go first and are not throttled. Among
 the rest, the one with the least lag goes next.
+
+This module performs no I/O.
 """
 
 # A partition's priority rises while it waits, so that none starves. A flow control window bounds the stream's
@@ -22,8 +24,9 @@ MAX_FOLLOWED = 100_000
 """The maximum number of subscriptions on one stream."""
 
 SHARES = 4
-"""One partition may use at most 1/SHARES of a stream's flow control window, so that a hung replica leaves
-room.
+"""One partition may use at most 1/SHARES of a stream's flow control window.
+
+A replica whose disk hangs then leaves room for the stream's other partitions.
 """
 
 UNFLUSHED_BYTES = 8 * MIB
@@ -31,7 +34,7 @@ UNFLUSHED_BYTES = 8 * MIB
 than its disk can write would have ever longer flushes, stalling the partitions that share the disk."""
 
 AWAITED_TURNS = 4
-"""One in this many log reads is reserved for out-of-sync replicas, so that they are not starved."""
+"""One in this many log reads is reserved for replicas outside the ISR, so that they are not starved."""
 
 STUCK_S = 0.5
 """How long a follower may acknowledge nothing for a partition before that partition counts as stuck.
@@ -43,12 +46,14 @@ TRICKLE_BYTES = 64 * 1024
 """A stream with less unacknowledged data than this is carrying small batches, which are worth combining."""
 
 CHUNK_BYTES = 1024 * 1024
-"""The size of one read for one subscription."""
+"""The most bytes to read from one partition's log at a time, unless a single batch is larger."""
 
 PACED_CHUNK_BYTES = 128 * 1024
 CHUNKS_PER_S = 4
-"""Under a rate limit, a chunk holds at most 1/CHUNKS_PER_S of a second's allowance. Data then flows
-evenly, and the follower's disk stays available for other partitions' flushes."""
+"""Under a rate limit, one log read covers at most 1/CHUNKS_PER_S of the bytes allowed per second.
+
+Data then flows evenly, and the follower's disk stays available for other partitions' flushes.
+"""
 
 LATE_S = 0.02
 """The most unused time that a rate-limited stream may make up for by sending a burst."""
@@ -116,13 +121,14 @@ class PushSubscription(StreamSubscription, Generic[S]):
         self.share_bytes = share_bytes
         self.unacknowledged_bytes = 0
         self.behind_bytes = source.bytes_after(next_offset)
-        # Capped at the size of the flow control window.
         self.written_bytes = 0
-        """How many bytes may be sent outside the catch-up rate limit, to keep up with newly produced data."""
+        """How many bytes may be sent outside the catch-up rate limit, to keep up with newly produced data.
+
+        It is capped at the size of the flow control window.
+        """
         self.pushed: deque[_InFlight] = deque()
         self.logged: deque[_InFlight] = deque()
-        """The chunks of data that the follower has appended to its log, but has not yet reported as
-        flushed.
+        """The chunks of data that the follower has appended to its log but has not yet reported as flushed.
         """
         self.unflushed_bytes = 0
         self.throttled_until_s: float | None = None
@@ -237,7 +243,7 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
     def sent(
         self, subscription: PushSubscription[S], size_bytes: int, next_offset: int, *, now_s: float
     ) -> None:
-        """Record that `size_bytes` of frames up to `next_offset` were sent, along with the high watermark."""
+        """Record that `size_bytes` of batches up to `next_offset` were sent, with the high watermark."""
         assert next_offset > subscription.next_offset
         if not subscription.pushed:
             subscription.heard_s = now_s
@@ -259,8 +265,10 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
         *,
         now_s: float,
     ) -> None:
-        """Record the follower's log end and flushed end. Raises InvalidRequestError if it acknowledges an
-        offset that was never pushed."""
+        """Record the log end offset and the flushed end offset that the follower has acknowledged.
+
+        Raises InvalidRequestError if it acknowledges an offset that was never sent.
+        """
         if log_end_offset > subscription.next_offset:
             raise InvalidRequestError(
                 f"acknowledged offset {log_end_offset} is past the pushed end {subscription.next_offset}"
@@ -280,8 +288,9 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
         self.offer(subscription)
 
     def stuck(self, now_s: float) -> list[PushSubscription[S]]:
-        """Return the subscriptions that have used up their share of the flow control window and stopped
-        acknowledging.
+        """Return the subscriptions that have filled their share of the flow control window and are stuck.
+
+        A subscription is stuck if the follower has acknowledged none of its data for `STUCK_S` seconds.
         """
         return [each for each in self._used_up.values() if now_s - each.heard_s > STUCK_S]
 
@@ -293,8 +302,10 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
     # --- rates ---
 
     def end_throttling(self, now_s: float) -> float | None:
-        """Resume subscriptions whose throttle has expired. Return the seconds until the next expiry, or
-        None."""
+        """Resume the subscriptions whose rate limit allows them to send again.
+
+        Returns the seconds until the next throttle expires, or None if nothing is throttled.
+        """
         self._all_throttled = self._paid_until_s > now_s
         while self._throttled and self._throttled[0][0] <= now_s:
             _, _, subscription = heappop(self._throttled)

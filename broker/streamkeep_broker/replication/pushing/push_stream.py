@@ -51,9 +51,7 @@ from streamkeep_proto.v1.replication_pb2 import (
 )
 
 WATERMARK_LINGER_S = 0.002
-"""How long a high watermark update waits to share a message with new batches, which saves messages under
-load.
-"""
+"""How long a high watermark update waits for new batches, so that both can be sent in one message."""
 
 BATCH_LINGER_S = 0.01
 """The longest time for which new batches wait for the follower to acknowledge earlier small batches."""
@@ -77,9 +75,9 @@ class Observer(Protocol):
 class PushStream:
     """The leader's end of the live or catch-up replication stream of one follower broker.
 
-    `first` is the follower's first request, whose identity the caller has validated. `rate_bytes` limits the
-    bytes sent per second, or is -1 for no limit. Once the broker is stopping, `closing` returns the notice to
-    send before the stream ends.
+    `first` is the follower's first request, whose identity the caller has validated. `rate_bytes` limits how
+    fast the follower's lag shrinks, in bytes per second, or is -1 for no limit (see `PushSession`). Once the
+    broker is stopping, `closing` returns the notice to send before the stream ends.
     """
 
     def __init__(
@@ -276,7 +274,7 @@ class PushStream:
     # --- responses ---
 
     async def _write(self) -> None:
-        """Send responses until the broker closes or the follower half-closes."""
+        """Send responses until this broker stops or the follower half-closes the stream."""
         while self._closing() is None and self._reading:
             now_s = self._clock.monotonic()
             self._check(now_s)
@@ -322,7 +320,7 @@ class PushStream:
             response.add(ReplicaPush(subscription=subscription_id, end=self._endings.pop(subscription_id)))
 
     async def _add_frames(self, response: ResponseBuilder) -> None:
-        """Fill the response with frames from the ready subscriptions."""
+        """Fill the response with batches from the partitions that have data to send."""
         sent_bytes = turns = 0
         while response.room_bytes > 0 and (subscription := self._session.take()) is not None:
             slice_ = await self._read_slice(subscription, response.room_bytes)

@@ -1,6 +1,4 @@
-"""Accepts followers' replication streams, validates their first messages, and closes them when the broker
-stops.
-"""
+"""Accepts followers' replication streams, validates their first messages, and closes them at shutdown."""
 
 from __future__ import annotations
 
@@ -48,8 +46,7 @@ class ReplicateService(StreamService):
         self._cluster_id = cluster_id
 
     async def handle(self, stream: ReplicaServerStream) -> None:
-        """Serve a follower's stream until it half-closes, disconnects or falls silent, or the broker
-        stops."""
+        """Serve a follower's stream until the follower closes it or falls silent, or this broker stops."""
         request = await stream.receive()
         if request is not None:
             self._check_hello(request)

@@ -1,8 +1,9 @@
 """Finds where a follower's log diverges from the leader's, using leader epochs and not the high watermark.
-Pure.
 
 As in KIP-101 and KIP-279, the follower sends its log end and the epoch of its last record. If that epoch
 extends at least that far in the leader's log, the logs are identical up to there.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ class LeaderLog(Protocol):
     def log_end_offset(self) -> int: ...
 
     def epoch_end(self, leader_epoch: int) -> EpochEnd:
-        """Return the latest epoch that is at most `leader_epoch` (0 if there is none), and its end offset."""
+        """Return the latest epoch that is at most `leader_epoch` (0 if none is), and its end offset."""
         ...
 
 
 class Begin(NamedTuple):
-    """The follower's log is a prefix of the leader's. Continue from its end."""
+    """The decision to replicate from the follower's log end, because its log is a prefix of the leader's."""
 
 
 class BeginIfFrame(NamedTuple):
@@ -39,7 +40,10 @@ class BeginIfFrame(NamedTuple):
 
 
 class Restart(NamedTuple):
-    """The follower needs records that the leader has deleted. It must restart at the leader's log start."""
+    """The decision to discard the follower's log, and replicate from the leader's log start offset.
+
+    The follower needs records that the leader has deleted, or its empty log starts past the leader's log end.
+    """
 
 
 Verdict = Begin | BeginIfFrame | Restart | EpochEndOffset
