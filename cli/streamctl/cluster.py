@@ -1,4 +1,4 @@
-"""A connection to a cluster, as reports and commands use it."""
+"""The connection to a cluster that commands, reports and the web console share."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """The SDK client and admin for one command."""
+    """A connection to a cluster: the SDK's `Client` and `Admin`, and a way to show warnings to the user."""
 
     client: Client
     admin: Admin

@@ -1,6 +1,7 @@
-"""Completion callbacks for setting names, and for the topics, partitions, groups and brokers of a cluster.
+"""Shell completion callbacks for setting names, and for a cluster's topics, partitions, groups and brokers.
 
-The user's shell is blocked while a callback runs, so after an error or a short timeout it offers nothing.
+The user's shell is blocked while a callback runs, so a callback returns no candidates after an error or a
+short timeout.
 """
 
 from __future__ import annotations

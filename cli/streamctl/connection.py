@@ -1,4 +1,4 @@
-"""Connects to the cluster that the options select."""
+"""Connects to the cluster that --bootstrap, --context or the current context selects."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ wrong."""
 
 @asynccontextmanager
 async def connected(invocation: Invocation) -> AsyncIterator[Cluster]:
-    """Connect to the cluster. If the default local one is down, the error explains how to start it."""
+    """Connect to the selected cluster for the duration of the block.
+
+    If that is the default cluster on this machine and it is down, the error explains how to start it.
+    """
     timeout_ms = round(invocation.request_timeout_s * 1_000)
     target = find_target(invocation)
     warn_of(invocation, target)

@@ -1,4 +1,7 @@
-"""Stores the user's contexts in one TOML file, which is replaced atomically and private to its owner."""
+"""Reads and writes the TOML file with the user's contexts, which are named clusters as in kubectl.
+
+The file is replaced atomically, and only its owner can read it.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,11 @@ _INTRODUCTION = "# Clusters that streamctl knows by name; `streamctl context` wr
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """A named cluster. With `danger`, it is shown in red and destructive commands ask for its name."""
+    """A cluster's addresses and connection options, saved under a name.
+
+    `danger` marks a cluster such as production: its name is shown in red, and the user must type the name to
+    confirm a destructive command.
+    """
 
     name: str
     bootstrap: str
@@ -75,7 +82,7 @@ class Contexts:
 
 
 def config_path() -> Path:
-    """$XDG_CONFIG_HOME/streamkeep/streamctl.toml, by default under ~/.config."""
+    """Return the context file's path: streamkeep/streamctl.toml under $XDG_CONFIG_HOME or ~/.config."""
     return base_directory("XDG_CONFIG_HOME", ".config") / "streamkeep" / "streamctl.toml"
 
 
@@ -158,7 +165,10 @@ def _write(path: Path, text: str) -> None:
 
 
 def _decoded(data: Mapping[str, Any]) -> Contexts:
-    """Decode the file, or raise ValueError. Unknown keys are ignored, as a newer version may write them."""
+    """Convert the parsed TOML of the context file to Contexts. Raises ValueError if it is invalid.
+
+    Unknown keys are not errors, because a newer version may have written them.
+    """
     by_name = {}
     contexts = data.get("contexts", {})
     if not isinstance(contexts, dict):
@@ -218,7 +228,7 @@ def _misspelt(data: Mapping[str, Any], contexts: Mapping[str, Mapping[str, Any]]
 
 
 def _duplicate_name(text: str) -> str:
-    """Describe a duplicate context name and its line numbers, or return "" if there is none."""
+    """Return an error message if the file's text defines a context name twice, and "" otherwise."""
     seen: dict[str, int] = {}
     for number, line in enumerate(text.splitlines(), start=1):
         if match := _HEADER.match(line):

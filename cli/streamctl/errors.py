@@ -100,7 +100,7 @@ def exit_code_of(error_code: str) -> ExitCode:
 
 
 def exit_code_for(errors: Iterable[StreamkeepError]) -> ExitCode:
-    """Return the exit code that all the errors share, or 1 if they differ."""
+    """Return the exit code for several errors: the code that they all map to, or 1 if their codes differ."""
     from streamkeep_proto.v1.errors_pb2 import ErrorCode
 
     codes = {exit_code_of(ErrorCode.Name(error.code)) for error in errors}
@@ -166,8 +166,10 @@ def error_text(error: StreamkeepError) -> str:
 
 
 def check_outcomes(found: Mapping[str, object], what: str) -> None:
-    """Raise CommandError, naming the first failure, if any outcome is an error. `what` completes the
-    message, as in "2 of 5 groups were not deleted".
+    """Raise CommandError if any of the per-item results in `found` is an error.
+
+    The message counts the failures and quotes the first. With `what="groups were not deleted"`, it begins "2
+    of 5 groups were not deleted".
     """
     from streamkeep_common.errors import StreamkeepError
 

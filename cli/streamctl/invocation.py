@@ -44,7 +44,7 @@ R = TypeVar("R")
 
 
 def complete_context(_context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Complete context names. Returns none if the context file cannot be read."""
+    """Complete context names. Returns an empty list if the context file cannot be read."""
 
     try:
         known = read_contexts(config_path()).by_name
@@ -55,10 +55,11 @@ def complete_context(_context: click.Context, _parameter: click.Parameter, incom
 
 @dataclass
 class Invocation:
-    """The shared options of one run of streamctl.
+    """The values of the options that all commands share, such as --bootstrap and -o.
 
     `bootstrap` is empty unless the command line or the environment sets it. `given` has the names of the
-    options on the command line. `is_warned` is true once the warnings about the context have been shown.
+    options that appeared on the command line. `is_warned` is true once the warnings about the selected
+    context have been shown, so that they are shown only once.
     """
 
     bootstrap: str = field(default_factory=lambda: os.environ.get(BOOTSTRAP_VARIABLE, ""))
@@ -282,7 +283,7 @@ def cluster_options(function: F) -> F:
 
 
 def list_options(function: F) -> F:
-    """Add the connection and output options to a command that lists things. `-o name` prints only names."""
+    """Add the connection and output options, including `-o name`, to a command that lists named items."""
     return _connection_options(names_output_option(debug_option(function)))
 
 

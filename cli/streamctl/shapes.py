@@ -549,7 +549,7 @@ LINES = {
     "log dump": "One batch per line, or per item in YAML. With --records, its records are under `content`.",
     "coordinator log dump": "One object per line, or per item in YAML. `kind` gives its type.",
 }
-"""A description of the output of each command that prints items one by one instead of as a list."""
+"""Descriptions of the JSON and YAML output of commands that stream items instead of printing one document."""
 
 UNPROMISED = {
     "demo": "The demo's measurements.",
@@ -560,4 +560,4 @@ UNPROMISED = {
     "mirror run": "Nothing.",
     "queue work": "The output of the commands that it runs.",
 }
-"""The commands whose JSON and YAML output may change between releases."""
+"""The commands whose JSON and YAML output may change between releases, with a description of each output."""

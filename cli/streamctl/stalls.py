@@ -11,7 +11,7 @@ from streamkeep_common.seams.real.clock import RealClock
 
 
 class Stall:
-    """Detects that a state has not changed for `timeout_s`. The timer starts on construction."""
+    """Detects that an operation has made no progress for `timeout_s`. The timer starts on construction."""
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
@@ -32,9 +32,10 @@ class Stall:
 async def next_batch(
     consumer: Consumer, batches: AsyncIterator[ConsumedBatch], timeout_s: float
 ) -> ConsumedBatch | None:
-    """Return the consumer's next batch, or None at the end. Raises if nothing arrives for `timeout_s`.
+    """Return the consumer's next batch, or None if `batches` has ended.
 
-    Time spent throttled by a quota does not count.
+    Raises CommandError if no batch arrives for `timeout_s`. The timeout is extended while a quota throttles
+    the consumer.
     """
     loop = asyncio.get_running_loop()
     timer: asyncio.TimerHandle

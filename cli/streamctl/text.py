@@ -30,7 +30,7 @@ def exact_size_text(size_bytes: int) -> str:
 
 
 def setting_text(name: str, value: str) -> str:
-    """Add a unit to the canonical value of a `_ms` or `_bytes` setting. -1 is left as it is."""
+    """Format a `_ms` or `_bytes` setting's value with a unit, such as `7d`. Other values are unchanged."""
     if value.isdecimal() and name.endswith("_ms"):
         return duration_text(int(value))
     return exact_size_text(int(value)) if value.isdecimal() and name.endswith("_bytes") else value

@@ -110,7 +110,7 @@ def _tables(found: DescribeClusterResponse, quorum: DescribeQuorumResponse) -> l
 
 
 def _feature_levels(found: DescribeClusterResponse) -> str:
-    """Describe the current level, and the level that `cluster upgrade` would reach if that is higher."""
+    """Describe the cluster's feature level, and the level that `cluster upgrade` would reach if higher."""
     if found.supported_feature_level <= found.feature_level:
         return f"level {found.feature_level}"
     return f"level {found.feature_level}, upgradable to {found.supported_feature_level}"

@@ -108,7 +108,7 @@ def _default(setting: Setting) -> str:
 
 
 def _plain(text: str) -> str:
-    """Strip the Markdown backticks that the reference pages use."""
+    """Remove the Markdown backticks from a setting's documentation, for display on a terminal."""
     return text.replace("`", "")
 
 

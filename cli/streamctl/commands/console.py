@@ -1,4 +1,4 @@
-"""`streamctl console`, and the start-up that it shares with `dev --console` and `demo --console`."""
+"""`streamctl console`: serve the web console. `dev --console` and `demo --console` also use this module."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def require_console() -> None:
 
 @asynccontextmanager
 async def local_console(name: str, bootstrap: str, security: ClientSecurity) -> AsyncIterator[None]:
-    """Serve a console with the default options for a cluster on this machine, and open it."""
+    """Serve the web console for a cluster on this machine while the block runs, and open it in a browser."""
     from streamctl.cluster import Cluster
     from streamctl.console.options import ConsoleOptions
     from streamkeep import Admin, Client

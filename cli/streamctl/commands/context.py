@@ -84,7 +84,7 @@ def _registry_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def _registry_to_store(flags: Mapping[str, str | None]) -> dict[str, str]:
-    """Validate the schema registry options, and make their paths absolute."""
+    """Validate the schema registry options of `context add`, and return them with absolute file paths."""
     from streamctl.contexts.schema_registry import json_view
 
     given = {

@@ -61,7 +61,7 @@ def list_(invocation: Invocation, /) -> None:
     "--connections",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Produce and fetch connections at full speed.",
+    help="Produce and fetch connections; more are throttled.",
 )
 @dry_run_option
 @cluster_options

@@ -179,9 +179,7 @@ def _time_ms(text: str | None, option: str) -> int | None:
 
 
 def _formatted(result: Result, output: str, max_rows: int) -> Iterator[str]:
-    """Yield a query result as pieces of formatted text. Rows are computed only as the pieces are
-    requested.
-    """
+    """Yield a query result as pieces of formatted text. Rows are computed only as they are needed."""
     from streamctl.sql.results import csv_text, json_lines
 
     if output == "table" and result.names == ["explain_key", "explain_value"]:
@@ -189,7 +187,7 @@ def _formatted(result: Result, output: str, max_rows: int) -> Iterator[str]:
     elif output == "table":
         yield from _table(result, max_rows)
     elif output == "csv":
-        first = next(result.chunks, ())  # A query that fails at once prints no header.
+        first = next(result.chunks, ())  # A query that fails immediately prints no header.
         pieces = map(csv_text, chain([[result.names, *first]], result.chunks))
         yield from map(escape_text, pieces) if sys.stdout.isatty() else pieces
     else:
@@ -219,8 +217,9 @@ def _right_aligned(cells: Sequence[str]) -> Sequence[str]:
 
 
 async def _write_all(pieces: Iterator[str], session: Session, abort: Callable[[], None]) -> None:
-    """Write a query's output to stdout piece by piece, showing progress meanwhile. On Ctrl-C, stop the
-    query.
+    """Write a query's output to stdout piece by piece, showing progress meanwhile. Ctrl-C stops the query.
+
+    `abort` is called if interrupting the session does not stop the query promptly.
     """
     import asyncio
 

@@ -1,4 +1,7 @@
-"""`streamctl user`: manage users and passwords. No password is an argument, because `ps` would show it."""
+"""`streamctl user`: manage users and their passwords.
+
+Passwords are never accepted as command-line arguments, because `ps` would show them.
+"""
 
 from __future__ import annotations
 

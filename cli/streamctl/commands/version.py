@@ -1,4 +1,4 @@
-"""`streamctl version`."""
+"""`streamctl version`: show the versions of Streamkeep, Python and the main dependencies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`streamctl whoami`."""
+"""`streamctl whoami`: show the principal as which the cluster authenticates the user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Describes charts for the browser to draw, and draws sparklines. Pure."""
+"""Prepares the data of the web console's charts, and draws its sparklines. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _SPARKLINE_WIDTH, _SPARKLINE_HEIGHT = 80, 20
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """A chart of several series that share the same times.
+    """The data of a chart that the browser draws: named series, each with one value for each of `times_s`.
 
-    `figure` is the current value as text, and `unit` is `bytes` or `count`.
+    `figure` is the current value, as text to show beside the title. `unit` is `bytes` or `count`.
     """
 
     title: str
@@ -62,7 +62,7 @@ def history_chart(
 
 
 def sparkline(history: History, key: Key) -> str:
-    """Return the SVG path of a series' last minutes, or "" if it was zero throughout."""
+    """Return an SVG path of a time series' last five minutes, or "" if there is nothing to plot."""
     points = history.ring(SPARKLINE_SPAN_S).total([key], SPARKLINE_SPAN_S)
     top = max((each for each in points if each is not None), default=0)
     if not top or len(points) < 2:

@@ -32,7 +32,7 @@ SECURITY_HEADERS = {
 
 
 def cookie_name(origin: str) -> str:
-    """Return the session cookie's name. It includes the port, because the ports of a host share cookies."""
+    """Return the session cookie's name. It has the port in it, as browsers share cookies across ports."""
     parts = urlsplit(origin)
     return f"{'__Host-' if parts.scheme == 'https' else ''}streamkeep-{parts.port or parts.scheme}"
 
@@ -80,8 +80,7 @@ class Guard:
         return await self._check_post(request, None if is_public else session) if is_post else None
 
     async def _check_post(self, request: Request, session: Session | None) -> Response | None:
-        """Read a POST request's form and check its CSRF token. Return an error response, or None if it is
-        valid.
+        """Read a POST request's form and check its CSRF token. Return an error response if it is invalid.
 
         `session` is None for the login form, which has no CSRF token yet.
         """

@@ -1,4 +1,4 @@
-"""Keeps recent samples in fixed-size rings, for charts. Pure."""
+"""Keeps recent metric samples in ring buffers, for the web console's charts. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -51,9 +51,7 @@ class Ring:
         self._last = step
 
     def times_s(self, span_s: int) -> list[int]:
-        """Return the start time of each of the ring buffer's time steps within `span_s` of the
-        latest sample.
-        """
+        """Return the start time of each time step in the `span_s` seconds up to the latest sample."""
         return [step * self.step_s for step in self._steps(span_s)]
 
     def total(self, keys: Iterable[Key], span_s: int) -> Points:
@@ -85,8 +83,9 @@ def _sum_of_known(values: Sequence[float]) -> float | None:
 
 
 class History:
-    """Keeps each time series for charts: the last hour in steps of five seconds, and the last day in steps of
-    one minute.
+    """The recent values of the cluster's metrics, for charts.
+
+    It keeps the last hour in steps of five seconds, and the last day in steps of one minute.
     """
 
     def __init__(self) -> None:

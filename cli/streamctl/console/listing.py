@@ -1,4 +1,7 @@
-"""Prepares any report's `Table` for a page: links its cells, and sorts and paginates its rows. Pure."""
+"""Prepares tables for display in the web console: adds links to cells, and sorts and paginates rows.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ _STATES = {
 
 
 def url(path: str, /, **parameters: object) -> str:
-    """Return a URL with the parameters that are neither None nor empty."""
+    """Return `path` with a query string made of `parameters`, omitting those that are None or empty."""
     query = urlencode({name: value for name, value in parameters.items() if value not in (None, "")})
     return f"{path}?{query}" if query else path
 
@@ -92,7 +95,7 @@ def rate_text(per_s: float | None) -> str:
 
 
 def links(names: Sequence[str], url_of: Callable[[str], str], *, limit: int = 2) -> Shown:
-    """Show the first few names as links, and count the others."""
+    """Return a cell that shows the first `limit` names as links, and the rest as a count such as "+3"."""
     rest = f"+{len(names) - limit}" if len(names) > limit else ""
     return Shown(rest, links=[Shown(name, href=url_of(name)) for name in names[:limit]]) if names else MISSING
 

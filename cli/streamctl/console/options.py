@@ -1,4 +1,7 @@
-"""The web console's options, and the checks that refuse insecure combinations of them. Pure."""
+"""The web console's options, and the checks that refuse insecure combinations of them.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -51,9 +54,7 @@ class ConsoleOptions:
             raise ValueError("--login needs a cluster with TLS and authentication; give --ca-file or --tls")
 
     def origins(self, port: int) -> dict[str, str]:
-        """Map each Host header that the console accepts to its origin. The first origin is shown to the
-        user.
-        """
+        """Map each Host header that the console accepts to its origin. The first is shown to users."""
         scheme = "https" if self.https_certificate_file else "http"
         hosts = [self.host, "localhost"] if is_loopback(self.host) else [self.host]
         urls = [f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}" for host in hosts]
@@ -64,8 +65,9 @@ class ConsoleOptions:
 
 
 def origin_of(url: str) -> str:
-    """Return a URL as browsers write it in the Origin header. Raises ValueError if the URL has more than a
-    scheme, host and port.
+    """Return a URL as browsers write it in the Origin header.
+
+    Raises ValueError unless the URL is HTTP or HTTPS and has only a scheme, a host and optionally a port.
     """
     parts = urlsplit(url)
     is_origin = parts.path in ("", "/") and not (parts.query or parts.fragment or "@" in parts.netloc)

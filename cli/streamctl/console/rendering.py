@@ -1,4 +1,4 @@
-"""The template environment. Every value that a template prints is escaped, including control characters."""
+"""Sets up the console's Jinja templates, which escape HTML and control characters in every value."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def plural(number: int, noun: str) -> str:
 
 
 def sentence(text: str) -> str:
-    """Turn one of streamctl's messages into a sentence."""
+    """Turn one of streamctl's messages into a sentence, by capitalizing it and adding a final period."""
     return text[:1].upper() + text[1:] + ("" if text.endswith((".", "?")) or "\n" in text else ".")
 
 
@@ -32,7 +32,7 @@ def command(*words: object) -> str:
 
 
 def time_text(timestamp_ms: int) -> str:
-    """Format a timestamp in UTC. One that is beyond the year 9999 stays a number."""
+    """Format a timestamp in UTC, or as a number of milliseconds if it is beyond the year 9999."""
     try:
         moment = _EPOCH + timedelta(milliseconds=timestamp_ms)
     except OverflowError:

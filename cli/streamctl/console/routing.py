@@ -1,4 +1,4 @@
-"""The kinds of route that a section of the console can have, and how each reports a failure."""
+"""Registers the console's routes (pages, form actions and streamed updates), and reports their failures."""
 
 from __future__ import annotations
 
@@ -65,7 +65,10 @@ class Endpoint(NamedTuple):
 
 @dataclass(slots=True)
 class Section:
-    """An entry in the navigation, and its routes. `icon` is an SVG path on a grid of 24 by 24."""
+    """A part of the console, such as Topics: its entry in the navigation menu, and its routes.
+
+    `icon` is an SVG path on a grid of 24 by 24.
+    """
 
     title: str
     path: str
@@ -73,7 +76,7 @@ class Section:
     endpoints: list[Endpoint] = field(default_factory=list)
 
     def route(self, method: str, path: str) -> Callable[[H], H]:
-        """Add a route whose handler builds its own response."""
+        """Return a decorator that registers a handler that builds its own HTTP response."""
 
         def add(handler: H) -> H:
             self.endpoints.append(Endpoint(method, path, handler))
@@ -82,7 +85,7 @@ class Section:
         return add
 
     def page(self, path: str, template: str) -> Callable[[View], Handler]:
-        """Add a page. The decorated function returns the values with which `template` is rendered."""
+        """Return a decorator that registers a page. The decorated function returns the template's values."""
         return lambda view: self.route("GET", path)(lambda visit: _show(visit, template, view))
 
     def action(self, path: str) -> Callable[[Action], Handler]:
@@ -90,7 +93,7 @@ class Section:
         return lambda action: self.route("POST", path)(lambda visit: _act(visit, action))
 
     def stream(self, method: str, path: str) -> Callable[[Updates], Handler]:
-        """Add a route that updates parts of a page until it is done or the browser disconnects."""
+        """Return a decorator that registers a generator of page updates to stream to the browser."""
 
         def add(updates: Updates) -> Handler:
             async def respond(visit: Visit) -> Response:
@@ -111,9 +114,7 @@ def describe_failure(error: Exception) -> tuple[int, str]:
 
 
 async def respond(visit: Visit, handler: Handler) -> Response:
-    """Run a request handler. If it fails, return an error page or, for a script's request, an error
-    message.
-    """
+    """Run a request handler. If it fails, return an error page or, for htmx, an error message."""
     try:
         return await handler(visit)
     except FAILURES as error:
@@ -137,7 +138,10 @@ def sampler_outage(visit: Visit) -> Outage | None:
 
 
 async def _show(visit: Visit, template: str, view: View) -> Response:
-    """Render a page with the values that `view` returns, or with its last values if the cluster is down."""
+    """Render a page with the values that `view` returns.
+
+    If the cluster is unreachable, the values from this session's last visit to the page are used instead.
+    """
     key, outage = visit.here(), sampler_outage(visit)
     last = visit.session.last_pages.get(key)
     if outage is None or last is None:

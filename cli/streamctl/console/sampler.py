@@ -1,4 +1,4 @@
-"""Reads the whole cluster every few seconds with bulk calls, so that pages do not have to."""
+"""Polls the cluster's state every few seconds, so that the console's pages can share the result."""
 
 from __future__ import annotations
 
@@ -22,8 +22,9 @@ from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 INTERVAL_S = 5.0
 MAX_PAUSE_S = 30.0
 _PAUSE_FACTOR = 9
-"""The pause between two polls lasts at least this many times as long as the last poll took, to limit the load
-on a large cluster.
+"""The ratio of the pause after a poll to the poll's duration, which limits the load on a large cluster.
+
+The pause never exceeds MAX_PAUSE_S.
 """
 _REFRESH_TIMEOUT_S = 3.0
 
@@ -63,12 +64,10 @@ class Sampler:
             took_s = self._clock.monotonic() - began_s
             pause_s = max(INTERVAL_S - took_s, min(took_s * _PAUSE_FACTOR, MAX_PAUSE_S))
             if self.error or self.snapshot is None or self.snapshot.problems:
-                pause_s = INTERVAL_S  # The round may have been slow because it waited for a failed server.
+                pause_s = INTERVAL_S  # The poll may have been slow because it waited for a failed server.
 
     async def refresh(self) -> None:
-        """Poll the cluster now and wait briefly for the result, so that the next page shows a change just
-        made.
-        """
+        """Poll now and wait briefly for the result, so that the next page shows a user's change."""
         self._is_wanted.set()
         with suppress(TimeoutError):
             await asyncio.wait_for(self._next_round_done.wait(), _REFRESH_TIMEOUT_S)

@@ -1,4 +1,4 @@
-"""Assembles the console and serves it."""
+"""Builds the web console's application from its pages and middleware, and serves it with uvicorn."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ _UNAUTHENTICATED = ("", "none", "anonymous")
 async def serving(
     cluster: Cluster, options: ConsoleOptions, on_new_link: Callable[[str], None]
 ) -> AsyncIterator[Console]:
-    """Serve the console while the block runs. Each time the one-time access link is used, `on_new_link`
-    receives a new one.
+    """Serve the console while the block runs.
 
-    Raises CommandError if it cannot listen, or if `login` is set and the cluster does not authenticate.
+    Each time the one-time login link is used, `on_new_link` is called with a new link. Raises CommandError if
+    the console cannot listen, or if `options.login` is set and the cluster does not authenticate clients.
     """
     caller = await cluster.admin.who_am_i()
     if options.login and caller.mechanism in _UNAUTHENTICATED:

@@ -37,7 +37,7 @@ def is_same_token(given: str, expected: str) -> bool:
 
 
 class Recent(Generic[V]):
-    """A cache of the `size` values that were stored last."""
+    """A cache that keeps only the `size` most recently stored entries."""
 
     def __init__(self, size: int) -> None:
         self._size = size
@@ -74,7 +74,7 @@ class Session:
     """The outcome of the last action, to show on the next page."""
     scope: Scope = field(default_factory=Scope)
     scope_time_s: float | None = None
-    """When the cluster snapshot was taken that was last used to compute what this user may see."""
+    """The time of the cluster snapshot for which `scope`, the things that this user may see, was computed."""
     last_pages: Recent[tuple[float, dict[str, Any]]] = field(default_factory=lambda: Recent(8))
     """The time and data of recent pages by URL, to show while the cluster is unreachable."""
 
@@ -87,7 +87,10 @@ class Sessions:
         self._open: dict[str, Session] = {}
 
     async def open(self, session: Session) -> None:
-        """Add a session, ending the user's oldest if they have too many. Raises CommandError when full."""
+        """Add a session. If its user already has too many, the least recently active one is ended.
+
+        Raises CommandError if the console has too many sessions in total.
+        """
         own = [each for each in self._open.values() if each.principal == session.principal]
         if len(own) < MAX_SESSIONS_PER_USER and len(self._open) >= MAX_SESSIONS:
             raise CommandError("the console has too many sessions; try again later", ExitCode.UNAVAILABLE)
@@ -97,8 +100,9 @@ class Sessions:
             await self.end(min(own, key=lambda each: each.active_s))
 
     def find(self, session_id: str, *, is_activity: bool) -> Session | None:
-        """Return the session with this id, unless it has expired. With `is_activity`, restart its idle
-        timeout.
+        """Return the session with this id, or None if there is none or it has expired.
+
+        With `is_activity`, the session's idle timeout is restarted.
         """
         session = self._open.get(session_id)
         if session is None or self._has_expired(session):
@@ -108,7 +112,7 @@ class Sessions:
         return session
 
     async def end(self, session: Session) -> None:
-        """End a session and its streams, and drop its credentials."""
+        """End a session, stop its streaming responses, and close its own cluster connection, if any."""
         self._open.pop(session.id, None)
         session.ended.set()
         if session.is_personal:
@@ -156,7 +160,7 @@ class OneTimeLink:
 
 
 class LoginAttempts:
-    """Limits the failed logins of each minute: for each user, for each address, and in total."""
+    """Limits the number of failed logins per minute: for each user, for each client address, and in total."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -164,8 +168,9 @@ class LoginAttempts:
         self._counts: Counter[tuple[str, str]] = Counter()
 
     def admit(self, user: str, address: str) -> bool:
-        """Return whether a login attempt is within the limits. An admitted attempt counts as failed until it
-        is known to have succeeded. A token login has no `user`.
+        """Return whether a login attempt is within the limits. `user` is empty for a login with a token.
+
+        An admitted attempt counts as failed until `succeeded` is called for it.
         """
         if self._clock.monotonic() - self._window_s >= ATTEMPT_WINDOW_S:
             self._window_s = self._clock.monotonic()

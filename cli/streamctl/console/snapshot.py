@@ -1,5 +1,6 @@
 """Summarizes the polled state of the cluster by topic and by group, and computes rates between polls.
-Pure.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -75,8 +76,9 @@ class GroupSummary:
 
     @property
     def is_falling_behind(self) -> bool:
-        """Whether the group has members, has unread records older than a minute, and has a growing lag, as
-        `cluster health` reports.
+        """Whether the group has members, unread records older than a minute, and a growing lag.
+
+        `cluster health` reports groups by the same criteria.
         """
         is_growing = self.rates is not None and self.rates.in_per_s > self.rates.out_per_s
         return bool(self.members) and self.is_overdue and is_growing
@@ -93,8 +95,10 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The cluster's state at `time_s`. `held_back` lists the partitions in which an open transaction holds
-    back read-committed consumers."""
+    """A summary of the cluster's state at `time_s`, from which the console's pages are built.
+
+    `held_back` lists the partitions in which an open transaction blocks read-committed consumers.
+    """
 
     time_s: float
     brokers: Sequence[BrokerInfo] = ()
@@ -106,7 +110,7 @@ class Snapshot:
     held_back: Sequence[TopicPartition] = ()
 
     def within(self, scope: Scope) -> Snapshot:
-        """Return only the parts that a user may describe. Any user may list the brokers."""
+        """Return the snapshot without the parts outside a user's `scope`. Brokers are always kept."""
         return Snapshot(
             self.time_s,
             self.brokers,
@@ -149,7 +153,7 @@ class Summarizer:
         """
 
     def interrupt(self) -> None:
-        """Record that a reading of the cluster failed, so that no rate is computed across the outage."""
+        """Record that a poll of the cluster failed, so that no rate is computed across the outage."""
         self._ends_s, self._ends = None, {}
         self._progress.clear()
 
@@ -180,8 +184,9 @@ class Summarizer:
         return {name: topic.rate for name, topic in self._latest.topics.items() if topic.rate is not None}
 
     def _topic_rates(self, reading: Reading, seconds: float) -> dict[str, float]:
-        """Return each topic's records per second since the previous reading. Partitions are matched by topic
-        id, so that a recreated topic starts afresh.
+        """Return the records written per second to each topic since the previous poll.
+
+        Partitions are matched by topic id, so that a recreated topic is not compared with the deleted one.
         """
         rates: dict[str, float] = {}
         ends = {}

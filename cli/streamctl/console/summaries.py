@@ -1,4 +1,7 @@
-"""Describes a snapshot in the sentences and cells that several pages share. Pure."""
+"""Builds the sentences and table cells with which several console pages describe problems, rates and lag.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,7 @@ description of its effect.
 
 
 class Finding(NamedTuple):
-    """A problem in a sentence, and the page that shows its cause."""
+    """A problem to show in the console: its severity (`tone`), a sentence, and a link to the related page."""
 
     tone: str
     text: str
@@ -92,8 +95,7 @@ def _of_partitions(snapshot: Snapshot) -> Iterator[Finding]:
 
 
 def topic_states(snapshot: Snapshot) -> dict[str, Shown]:
-    """Return each topic's entry for the console's state column, which shows the state of the topic's worst
-    partition. Worse states sort last."""
+    """Return each topic's STATE cell, which shows its worst partition's state. Worse states sort last."""
     states = defaultdict(lambda: Shown("ok", 0, tone="good"))
     for rank, (state, (tone, *_)) in enumerate(reversed(_PARTITION_STATES.items()), 1):
         for problem in snapshot.problems:

@@ -1,6 +1,7 @@
-"""Lays out the topology of a Streams application for drawing, with one column for each depth. Pure.
+"""Lays out the topology of a Streams application as a diagram that flows from left to right.
 
-The nodes and edges are read from the Mermaid flowchart that each application stores in the cluster.
+The nodes and edges are parsed from the Mermaid flowchart that each application stores in the cluster. This
+module performs no I/O.
 """
 
 from __future__ import annotations

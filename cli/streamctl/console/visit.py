@@ -28,7 +28,7 @@ _MAX_DIGITS = 18
 
 
 class Link(NamedTuple):
-    """An entry in the navigation."""
+    """An entry in the console's navigation menu."""
 
     title: str
     path: str
@@ -36,7 +36,7 @@ class Link(NamedTuple):
 
 
 class Slots:
-    """Limits how many jobs of one kind run at a time."""
+    """Limits how many expensive jobs of one kind, such as SQL queries, run concurrently."""
 
     def __init__(self, count: int, jobs: str) -> None:
         self._count = count

@@ -1,4 +1,4 @@
-"""Asks for confirmation before destructive changes, with a stricter prompt in dangerous contexts."""
+"""Asks for confirmation before destructive changes, more strictly for clusters marked as dangerous."""
 
 from __future__ import annotations
 
@@ -37,8 +37,11 @@ def confirm_change(invocation: Invocation, question: str, *, yes: bool) -> None:
 
 
 def warn_of(invocation: Invocation, target: Target) -> None:
-    """Warn once about misspelled keys in the context file. On a terminal, also show the name of the current
-    context (a saved cluster connection) if the user has marked it as dangerous."""
+    """Show the warnings about the selected context, at most once per command.
+
+    These are any misspelled keys in the context file and, on a terminal, the context's name if the user has
+    marked it as dangerous.
+    """
     if target.context is None or invocation.is_warned:
         return
     invocation.is_warned = True

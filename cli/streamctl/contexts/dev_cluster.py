@@ -14,8 +14,10 @@ from streamkeep_local.store import ClusterStore, default_data_dir, known_data_di
 
 
 def chosen_stores(data_dir: Path | None) -> list[ClusterStore]:
-    """Return the state store of the development cluster in `data_dir`. Without `data_dir`, return those of
-    all known development clusters or, if there are none, the default one.
+    """Return the state files of the development clusters that a `dev` command applies to.
+
+    That is the cluster in `data_dir` if it is given. Otherwise it is all known development clusters or, if
+    there are none, the one in the default directory.
     """
     if data_dir is not None:
         return [ClusterStore(data_dir.absolute())]
@@ -23,9 +25,7 @@ def chosen_stores(data_dir: Path | None) -> list[ClusterStore]:
 
 
 def known_bootstrap() -> str | None:
-    """Return the coordinator addresses of the running development cluster, or None unless exactly one is
-    running.
-    """
+    """Return the running development cluster's coordinator addresses, or None unless exactly one runs."""
     store = only_running_store()
     return None if store is None else bootstrap_of(store)
 
@@ -40,14 +40,15 @@ def bootstrap_of(store: ClusterStore) -> str:
 
 
 def running_store(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterStore | None:
-    """Return the state store of the running development cluster, or None. If several run, pick the one that
-    other commands connect to.
+    """Return the state files of the running development cluster, or None if none is running.
+
+    If several are running, the one at the bootstrap address is chosen. Raises CommandError if none matches.
     """
     return _select(invocation, [store for store in stores if is_running(store)])
 
 
 def remembered_store(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterStore | None:
-    """Return the state store of a development cluster that was started and never stopped, or None.
+    """Return the state files of a development cluster that was started and never stopped, or None.
 
     Unlike `running_store`, this includes clusters whose processes have died.
     """

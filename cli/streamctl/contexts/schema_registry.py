@@ -29,9 +29,7 @@ def json_view(options: Mapping[str, str]) -> Serializer[bytes]:
 
 
 def json_views(options: Mapping[str, str]) -> Serializers:
-    """Return the consumer arguments that decode keys and values to JSON through the context's schema
-    registry.
-    """
+    """Return the consumer arguments that decode both keys and values to JSON, as `json_view` does."""
     return {"key_serializer": json_view(options), "value_serializer": json_view(options)}
 
 
@@ -44,8 +42,10 @@ def _cached_view(
     schema_registry_token_file: str | None = None,
     schema_registry_ca_file: str | None = None,
 ) -> Serializer[bytes]:
-    """Return a JsonView, which decodes records to JSON using the given schema registry. It is cached for each
-    set of options, so that the console fetches each schema only once."""
+    """Return a serializer that decodes records to JSON through the given schema registry.
+
+    It is cached for each set of options, so that the console fetches each schema only once.
+    """
     try:
         from streamkeep.serializers.registry import JsonView, RegistrySerializer
     except ModuleNotFoundError as error:

@@ -1,5 +1,7 @@
-"""Selects the cluster for a command. The precedence is the command line, the environment, the current
-context, and then the local development cluster.
+"""Selects the cluster that a command connects to.
+
+The order of precedence is the command line, the environment, the current context, and then the local
+development cluster.
 """
 
 from __future__ import annotations
@@ -46,8 +48,10 @@ class Target(NamedTuple):
 
 
 def find_target(invocation: Invocation) -> Target:
-    """Return the selected cluster. Raises UsageError if both --bootstrap and --context are given, and
-    CommandError if the context does not exist or the context file is needed but invalid.
+    """Return the cluster that the command should connect to.
+
+    Raises UsageError if both --bootstrap and --context are given, and CommandError if the context does not
+    exist or the context file is needed but invalid.
     """
     if {"bootstrap", "context"} <= invocation.given:
         raise click.UsageError("--bootstrap and --context cannot be used together")

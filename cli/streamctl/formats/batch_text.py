@@ -1,4 +1,4 @@
-"""Formats a stored batch as text and as JSON fields, for `log dump`. Pure."""
+"""Formats a stored record batch as text and as JSON fields, for `log dump`. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 def batch_fields(position: int, batch: RecordBatch) -> JsonFields:
-    """Return the header fields of the batch at a byte position in its file."""
+    """Return the batch's header as JSON fields. `position` is its byte position in the segment file."""
     return {
         "position": position,
         "base_offset": batch.base_offset,

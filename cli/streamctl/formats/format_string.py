@@ -1,4 +1,4 @@
-"""The format strings of `consume -f`, with kcat's tokens, compiled once and applied to whole batches."""
+"""Compiles the kcat-style format strings of `consume -f`, such as `%k %s`, into batch formatters."""
 
 from __future__ import annotations
 
@@ -104,9 +104,7 @@ _PIECE = re.compile(
 
 
 def _tokens(null: bytes) -> Mapping[str, Token]:
-    """Return the format string placeholders by letter. `null` is the text to print for a null key
-    or value.
-    """
+    """Return the format string placeholders by letter. `null` is what to print for a null key or value."""
     columns = {"s": _values(null), "k": _keys(null)}
     return {**TOKENS, **{name: replace(TOKENS[name], column=each) for name, each in columns.items()}}
 
@@ -119,11 +117,11 @@ def _escaping(token: Token) -> Token:
 
 
 def compile_format(text: str, *, null: bytes = b"", escape: bool = False) -> Formatter:
-    """Compile a format string into a function that formats all records of a batch.
+    r"""Compile a format string into a function that formats all records of a batch. Raises FormatError.
 
-    Tokens are those of TOKENS and `%%`; escapes are `\\n \\t \\r \\0 \\e \\\\ \\xHH`. For a null key or
-    value `null` is written, by default nothing, as kcat does. With `escape`, control characters in keys,
-    values and headers are escaped; those of the format itself are not. Raises FormatError.
+    The string may contain the placeholders in TOKENS, `%%`, and the escapes `\n \t \r \0 \e \\ \xHH`. A null
+    key or value is printed as `null`, which is empty by default, as in kcat. With `escape`, control
+    characters in keys, values and headers are escaped, but not those in the format string itself.
     """
     literals, tokens = _parse(text, _tokens(null))
     if escape:
@@ -168,7 +166,7 @@ def _literal(piece: re.Match[str]) -> bytes:
 
 
 def unescaped(text: str) -> bytes:
-    """Expand the escapes of format strings in a text, treating `%` as a literal. Raises FormatError."""
+    r"""Expand backslash escapes such as `\t` as a format string does, but keep `%`. Raises FormatError."""
     return b"".join(map(_literal, _PIECE.finditer(text.replace("%", "%%"))))
 
 

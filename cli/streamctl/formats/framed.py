@@ -1,7 +1,7 @@
-"""Reads and writes length-prefixed records, which can hold arbitrary bytes. Pure.
+"""Parses and formats length-prefixed records, which can hold arbitrary bytes. This module performs no I/O.
 
-Each part is a signed four-byte big-endian length followed by that many bytes; -1 is null, as in Kafka's
-protocol. A record is a value or, in the keyed format, a key followed by a value.
+A record is a value or, in the keyed format, a key followed by a value. Each key or value is a signed
+four-byte big-endian length followed by that many bytes. A length of -1 means null, as in Kafka's protocol.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _NULL_PART = _LENGTH.pack(NULL)
 
 
 class FramedRows:
-    """A RowsReader for framed input. `max_bytes` limits a record, including its length prefixes.
+    """A RowsReader for length-prefixed input. `max_bytes` limits a record, including its length prefixes.
 
     Record boundaries are lost after an invalid length, so bad records cannot be skipped.
     """

@@ -1,9 +1,10 @@
-"""Parses lines of JSON, in the format that `json_text` writes, into records. Pure.
+"""Parses the JSON lines of `produce --json` into records, in the format that `consume -o json` writes.
 
     {"topic": .., "partition": .., "offset": .., "timestamp_ms": .., "key": .., "value": .., "headers": [..]}
 
 Only the value is required; a missing value is an error rather than a tombstone. `key_base64` and
 `value_base64` hold binary data, in headers too. The offset is ignored, because the topic assigns a new one.
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from streamkeep.producer.arguments import record_size
 from streamkeep_common.limits import MAX_HEADERS_PER_RECORD, MAX_TIMESTAMP_MS, MIB
 
 MAX_LINE_BYTES = 64 * MIB
-"""The longest line of JSON input. The largest record, 8 MiB, grows sixfold if every byte has to be
-escaped."""
+"""The longest line of JSON input. It fits the largest record, 8 MiB, even if every byte is escaped.
+"""
 
 _FIELDS = (
     "topic",
@@ -123,8 +124,10 @@ class JsonRows:
 
 
 def parse_record(line: bytes, *, max_bytes: int, max_headers: int = MAX_HEADERS_PER_RECORD) -> JsonRecord:
-    """Parse a line. Raises LineError, with a message that can follow `line 7`, if the record is invalid, is
-    larger than `max_bytes`, or has more than `max_headers` headers.
+    """Parse one line of JSON into a record.
+
+    Raises LineError if the record is invalid, is larger than `max_bytes`, or has more than `max_headers`
+    headers. The error's message is written to follow a line number, as in "line 7" + " is not JSON".
     """
     try:
         fields = json.loads(line.decode())

@@ -1,4 +1,4 @@
-"""Formats records as lines of JSON, keeping text readable and binary data exact. Pure.
+"""Formats records as lines of JSON, keeping text readable and binary data exact. This module performs no I/O.
 
     {"topic": .., "partition": .., "offset": .., "timestamp_ms": .., "key": .., "value": .., "headers": [..]}
 
@@ -68,15 +68,16 @@ def _lines(batch: Columns, before: str, *, parse: bool) -> str:
 
 
 def _texts(name: str, column: Iterable[bytes | None]) -> list[str]:
-    """Format each key or value as a JSON member: `"name": text`, or `"name_base64": ..` if it is not
-    UTF-8.
-    """
+    """Format each key or value as a JSON member: `"name": text`, or `"name_base64": ..` if not UTF-8."""
     start = f'"{name}": '
     return [_base64(name, item) if (text := _decoded(item)) is None else start + text for item in column]
 
 
 def _embedded(value: bytes | None) -> str:
-    """Embed a JSON value using its original text, so that numbers keep all their digits."""
+    """Return the `"value"` member with the value embedded as JSON, or `"value_base64"` if it is not JSON.
+
+    The value's original text is used, so that numbers keep all their digits.
+    """
     try:
         text = "null" if value is None else value.decode()
         json.loads(text, parse_int=str, parse_constant=_refuse_constant)

@@ -1,4 +1,4 @@
-"""Splits chunks of input into lines, and turns the lines into columns of records. Pure.
+"""Splits chunks of input into lines, and turns the lines into records. This module performs no I/O.
 
 A line ends with a newline, which is not part of the record and is optional on the last line. The memory used
 for a line is bounded, whatever the input.
@@ -33,17 +33,18 @@ class Lines(NamedTuple):
 
 
 class LineColumns(NamedTuple):
-    """Records by column; `keys` is None when there is no key separator."""
+    """The keys and values of several lines, as parallel lists. `keys` is None without a key separator."""
 
     keys: list[bytes | None] | None
     values: list[bytes]
 
 
 class LineReader:
-    """Splits chunks into lines. Input with a byte order mark is converted to UTF-8; see `TextInput`.
+    """Splits chunks of input into lines. UTF-16 input is converted to UTF-8 first; see `TextInput`.
 
-    A line is reported as soon as it exceeds the limit, and is then skipped without being buffered. `has_crlf`
-    is true once a Windows line ending has been seen; the carriage return stays in the line.
+    A line is reported as soon as it exceeds `max_bytes`, and is then skipped without being buffered. `reason`
+    explains that limit in the error message. `has_crlf` is true once a Windows line ending has been seen; the
+    carriage return stays in the line.
     """
 
     def __init__(self, max_bytes: int, *, reason: str) -> None:

@@ -1,4 +1,4 @@
-"""Selects the records of a batch with regular expressions on bytes. Pure."""
+"""Filters a batch's records by regular expressions, for `consume --grep`. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ Headers = Sequence[tuple[str, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Matcher:
-    """Filters records with up to three regular expressions, all of which must be found: `key` in the key,
-    `value` in the value, and `header` in a header written as `name=value`. A null key or value never matches.
+    """Filters records with up to three regular expressions, all of which must match.
+
+    `key` is searched for in the key, `value` in the value, and `header` in each header written as
+    `name=value`. A null key or value never matches.
     """
 
     key: re.Pattern[bytes] | None = None
@@ -53,9 +55,7 @@ def _in_headers(pattern: re.Pattern[bytes], headers: Headers) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Picked:
-    """The selected records of a batch, with the same columns as a whole batch so that they can be
-    formatted.
-    """
+    """A subset of a batch's records, with the same columns as a batch so that formatters accept it."""
 
     topic: str
     partition: int

@@ -1,6 +1,6 @@
-"""Formats the contents of a coordinator's files as text or JSON.
+"""Formats the contents of a coordinator's files as text or JSON, for `coordinator log dump`.
 
-Records use protobuf's one-line text format, or its JSON format with the field names of the .proto.
+Metadata records use protobuf's one-line text format, or its JSON format with the field names of the .proto.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ def item_line(item: Item) -> str:
 
 
 def item_fields(item: Item, *, with_records: bool) -> dict[str, object]:
-    """Return the JSON fields for one item of a coordinator's metadata files, such as a log entry or a
-    snapshot. Its metadata records are counted by kind, and `with_records` also lists them as `content`."""
+    """Return the JSON fields for one item of a coordinator's files, such as a log entry or a snapshot.
+
+    The item's metadata records are counted by kind, and `with_records` also lists them as `content`.
+    """
     fields: dict[str, object] = {"file": item.file, "byte": item.byte, "size": item.size, "kind": item.kind}
     if item.identity is not None:
         return fields | _identity_fields(item.identity)
@@ -45,7 +47,7 @@ def item_fields(item: Item, *, with_records: bool) -> dict[str, object]:
 
 
 def record_lines(item: Item) -> Iterator[str]:
-    """Yield one line per record."""
+    """Yield one line for each metadata record in a log entry or snapshot, omitting password hashes."""
     for record in _records(item):
         yield MessageToString(record, as_one_line=True, as_utf8=True)
 

@@ -1,6 +1,6 @@
-"""Parsed input as columns of records, together with the errors of invalid lines. Pure.
+"""Defines `Rows`, the records parsed from the input of `produce`, and `RowsReader`, the parsers' interface.
 
-`RowsReader` is the interface between the input formats and the sender, and `WholeRows` its simplest form.
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ Headers = Sequence[tuple[str, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """Parsed input records, stored by column. A column is None if no record has that field.
+    """Parsed input records, stored by column. A column is None if the input format lacks that field.
 
     `numbers` has each record's line number (or record number), starting at 1. A topic or partition is None if
     the input omits it. `bad` has the error messages of invalid lines. If an invalid line stops the input, all

@@ -1,4 +1,4 @@
-"""Converts chunks of text to UTF-8 according to their byte order mark. Pure."""
+"""Converts chunks of text to UTF-8 according to their byte order mark. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -7,20 +7,24 @@ from codecs import IncrementalDecoder, getincrementaldecoder
 from streamkeep_common.text_files import UTF8, is_part_of_mark, mark_of
 
 _HALVES = "surrogatepass"
-"""The codec error handler that accepts half of a UTF-16 surrogate pair. Decoding then succeeds, and the
-parser can later report the invalid character with its line number."""
+"""The codec error handler that lets an unpaired UTF-16 surrogate through.
+
+The JSON parser can then report the invalid character with its line number.
+"""
 
 
 class TextInput:
-    """Strips a byte order mark and converts UTF-16 to UTF-8, setting `note` if it does so. Input without a
-    mark is left unchanged, whether or not it is text.
+    """Strips a byte order mark from the input, and converts UTF-16 to UTF-8.
+
+    If it does either, `note` is set to a message for the user. Input without a byte order mark is left
+    unchanged, whether or not it is text.
     """
 
     def __init__(self) -> None:
         self.note = ""
         self._beginning: bytes | None = b""
-        """The input's first bytes, held while they could still be part of a byte order mark, and None
-        afterwards."""
+        """The input's first bytes while they could still be part of a byte order mark, and None afterwards.
+        """
         self._decoder: IncrementalDecoder | None = None
 
     def feed(self, chunk: bytes) -> bytes:

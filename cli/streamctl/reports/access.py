@@ -1,4 +1,4 @@
-"""Formats ACLs and quotas as tables. Pure."""
+"""Formats ACLs and quotas as tables. This module performs no I/O."""
 
 from __future__ import annotations
 

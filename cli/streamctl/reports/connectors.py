@@ -1,4 +1,4 @@
-"""Reports the status and offsets of connectors, as recorded in the control topic."""
+"""Reports the status and offsets of connectors. Definitions and statuses come from the topic `__connect`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _UNHEALTHY = ("refused", "retrying", "stalled", "unassigned")
 
 @dataclass(frozen=True, slots=True)
 class ConnectorStatus:
-    """A connector's entry in the control topic, and the status of its tasks."""
+    """A connector's stored definition and requested state (`entry`), and the status of its tasks."""
 
     entry: Entry
     tasks: Sequence[TaskView]
@@ -97,9 +97,7 @@ async def connector_status(cluster: Cluster, name: str) -> ConnectorStatus:
 
 
 async def connector_offsets(cluster: Cluster, name: str) -> dict[str, object]:
-    """Return a sink connector's offset in each partition, or a source connector's in each source
-    partition.
-    """
+    """Return a connector's offsets: by topic partition for a sink, and by source partition for a source."""
     async with open_control(cluster.client) as log:
         entry = find_connector(log, name)
         if entry.definition.reads_topics:
@@ -123,7 +121,10 @@ async def _sink_offsets(log: ControlLog, entry: Entry) -> dict[str, object]:
 
 
 def find_connector(log: ControlLog, name: str) -> Entry:
-    """Return a connector's entry. Raises CommandError, suggesting a similar name, if it does not exist."""
+    """Return a connector's stored definition and requested state.
+
+    Raises CommandError, suggesting a similar name, if the connector does not exist.
+    """
     entry = log.state.entry(name)
     if entry is None:
         known = [each.definition.name for each in log.state.entries()]

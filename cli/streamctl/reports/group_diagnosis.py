@@ -33,8 +33,7 @@ SILENT_S = 5.0
 Kafka clients are reported after half their session timeout instead.
 """
 WAIT_S = 1.0
-"""A member is reported if it takes this long to release a revoked partition, or holds up a classic group's
-rebalance for this long.
+"""A member is reported if it has delayed a rebalance, or the release of a revoked partition, for this long.
 """
 OPEN_S = 1.0
 """A transaction is reported if it has been open for this long."""
@@ -53,8 +52,10 @@ _DEPARTURE_REASONS = {
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """A group, and the reasons why it makes no progress. The `kind` of a cause is members, processing,
-    partitions, leader, rebalance, retention, topics or transaction.
+    """A consumer group, and the problems that may be slowing it down or blocking it.
+
+    The `kind` of each cause is members, processing, partitions, leader, rebalance, retention, topics or
+    transaction.
     """
 
     group: GroupView
@@ -93,8 +94,7 @@ async def diagnose_group(cluster: Cluster, name: str) -> Diagnosis:
 
 
 def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction] = ()) -> list[Problem]:
-    """Return the reasons why a consumer group is not making progress. The list is empty if the group is
-    progressing or has caught up."""
+    """Return the problems that may be slowing a consumer group down or blocking it, if there are any."""
     return [
         *_of_members(view, now_ms),
         *_of_processing(view),

@@ -1,4 +1,7 @@
-"""Estimates a group's rates and its time to catch up from two samples of its lag. Pure."""
+"""Estimates a consumer group's rates and its time to catch up, from two samples of its lag.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from streamctl.text import seconds_text
 
 @dataclass(frozen=True, slots=True)
 class Rates:
-    """The records per second that are produced to a partition, and that the group commits."""
+    """A group's lag in some partitions, and the records per second that are produced and committed."""
 
     in_per_s: float
     out_per_s: float
@@ -44,7 +47,7 @@ def _position(each: PartitionLag) -> int:
 
 
 def total_rates(rates: dict[tuple[str, int], Rates]) -> Rates:
-    """Return the sums over all partitions."""
+    """Return a group's rates and lag, summed over all its partitions."""
     return Rates(
         sum(each.in_per_s for each in rates.values()),
         sum(each.out_per_s for each in rates.values()),
@@ -53,7 +56,7 @@ def total_rates(rates: dict[tuple[str, int], Rates]) -> Rates:
 
 
 def rates_fields(rates: Rates | None) -> dict[str, Cell]:
-    """Return the JSON fields, which are None until there are two samples."""
+    """Return the rates as JSON fields. All are None if `rates` is None, as it is until the second sample."""
     return {
         "in_per_s": None if rates is None else round(rates.in_per_s, 1),
         "out_per_s": None if rates is None else round(rates.out_per_s, 1),
@@ -75,8 +78,10 @@ def with_rates(table: Table, view: GroupView, rates: dict[tuple[str, int], Rates
 
 
 def _cells(rates: Rates | None, *, is_catching_up: bool) -> tuple[Cell, ...]:
-    """Format one partition's rates and time to catch up. A partition that is not catching up shows "waiting"
-    if the group as a whole is catching up, and "never" otherwise.
+    """Return the table cells for one partition's rates and time to catch up.
+
+    A partition that is not catching up shows "waiting" if the group as a whole is catching up, and "never"
+    otherwise.
     """
     if rates is None:
         return (None, None, None)

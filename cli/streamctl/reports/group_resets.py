@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The target of a reset: a position, or a shift from the committed offset."""
+    """The target of an offset reset: `position` or, if that is None, the committed offset plus `shift`."""
 
     position: Position | None
     shift: int = 0
@@ -42,7 +42,10 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """The reset of one partition. `before` is None if the group has no committed offset there."""
+    """The planned change of a group's committed offset in one partition, from `before` to `after`.
+
+    `before` is None if the group has no committed offset there. `end` is the partition's latest offset.
+    """
 
     topic_partition: TopicPartition
     before: int | None
@@ -60,8 +63,9 @@ class Reset:
 
 
 async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target: Target) -> list[Reset]:
-    """Plan and validate a reset of the named partitions, or of all with a committed offset. Raises
-    CommandError if the group has members or there is nothing to reset.
+    """Plan and validate an offset reset in the named partitions, or in all where the group has an offset.
+
+    Raises CommandError if the group has members or there is nothing to reset.
     """
     found = (await cluster.admin.list_group_offsets([group]))[group]
     if isinstance(found, StreamkeepError) and not isinstance(found, UnknownGroupError):
@@ -105,6 +109,7 @@ def resets_table(planned: Sequence[Reset]) -> Table:
 
 async def plan_deletion(cluster: Cluster, group: str, names: Sequence[str]) -> dict[TopicPartition, int]:
     """Return the group's committed offsets in the named partitions, after checking that they can be deleted.
+
     Raises CommandError if the group or a partition does not exist.
     """
     committed = (await cluster.admin.list_group_offsets([group]))[group]

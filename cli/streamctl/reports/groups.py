@@ -20,8 +20,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class PartitionLag:
-    """A group's progress in one partition. `committed` is the next offset to read, or None if nothing is
-    committed. `end` and `earliest` are None if the partition's leader did not respond.
+    """A consumer group's progress in one partition.
+
+    `committed` is the next offset to read, or None if nothing is committed. `end` and `earliest` are None if
+    the partition has no leader or its leader did not respond.
     """
 
     topic: str
@@ -102,7 +104,7 @@ async def describe_group(cluster: Cluster, name: str) -> GroupView:
 
 
 async def _leaders(cluster: Cluster, topics: Iterable[str]) -> dict[TopicPartition, int]:
-    """Return the leader of every partition of the topics that exist; 0 means that it has none."""
+    """Return the leader of each partition of these topics, or 0 for none. Unknown topics are skipped."""
     names = sorted(topics)
     return {
         TopicPartition(topic.name, each.partition): each.leader
@@ -117,7 +119,7 @@ def _lag(
     committed: CommittedOffset | None,
     offsets: PartitionOffsets | StreamkeepError | None,
 ) -> PartitionLag:
-    """Combine what is known about one partition. `offsets` is None if the partition has no leader."""
+    """Return a group's progress in one partition. `offsets` is None if the partition has no leader."""
     known = offsets if isinstance(offsets, PartitionOffsets) else None
     return PartitionLag(
         each.topic,
@@ -161,9 +163,7 @@ def member_names(members: Iterable[MemberInfo]) -> dict[str, str]:
 
 
 def _short_id(member: MemberInfo) -> str:
-    """Return a short form of the member id for display. The client id that prefixes a classic group's member
-    ids is dropped, because it does not tell members apart.
-    """
+    """Return the first eight characters of a member id, without the client id that classic groups prepend."""
     return member.member_id.removeprefix(f"{member.client_id}-")[:8]
 
 

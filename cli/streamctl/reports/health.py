@@ -38,8 +38,11 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """The cluster state to examine. `dirs` has each live broker's log directories, or its error.
-    `loads` has the load of each broker that reported it."""
+    """The cluster state that the health check examines.
+
+    `dirs` has each unfenced broker's log directories, or the error from asking for them. `loads` has the load
+    of each broker that reported it.
+    """
 
     quorum: DescribeQuorumResponse
     brokers: Sequence[BrokerInfo]
@@ -49,7 +52,7 @@ class ClusterState:
 
 
 async def check_health(cluster: Cluster) -> list[Problem]:
-    """Return the cluster's problems, worst first, or an empty list if it is healthy."""
+    """Return the problems of the quorum, brokers, partitions and groups, in that order."""
     described, quorum, topics = await asyncio.gather(
         cluster.admin.describe_cluster(), cluster.quorum(), cluster.admin.describe_topics()
     )
@@ -131,8 +134,10 @@ class Lag(NamedTuple):
 
 
 async def group_problems(cluster: Cluster) -> list[Problem]:
-    """Return a problem for each group that is falling behind. Empty groups are skipped, because they may be
-    stopped on purpose. The lag is sampled a second time only if some group is behind.
+    """Return a problem for each consumer group that is over a minute behind and whose lag is growing.
+
+    Empty groups are skipped, because they may be stopped on purpose. If any group is behind, this takes an
+    extra second to sample the lag again.
     """
     try:
         before = await _lags(cluster)

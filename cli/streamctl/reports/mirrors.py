@@ -50,9 +50,7 @@ def status_fields(link: MirrorStatus) -> dict[str, Any]:
 
 
 def status_tables(link: MirrorStatus) -> list[Table]:
-    """Return the tables of `mirror status`: the link's summary, its topics, and its problems if it
-    has any.
-    """
+    """Return the tables of `mirror status`: the link's summary, its topics, and any problems."""
     rows: list[list[Cell]] = [
         [
             each.topic,
@@ -72,9 +70,7 @@ def status_tables(link: MirrorStatus) -> list[Table]:
 
 
 def findings(link: MirrorStatus) -> list[str]:
-    """Return a message for each problem of a mirror link: its errors, and the records, settings and group
-    offsets that it could not copy.
-    """
+    """Return messages for a mirror link's errors and any records, settings or offsets it did not copy."""
     found = list(link.errors)
     for topic in link.topics:
         name = topic.topic

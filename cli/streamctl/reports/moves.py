@@ -1,4 +1,4 @@
-"""Reports how much of each replica move has been copied."""
+"""Reports the progress of partition reassignments, in bytes copied."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class MoveProgress:
-    """The progress of a partition reassignment. `total_bytes` is the size of the leader's log times the
-    number of brokers that copy it. It and `copied_bytes` are 0 if the leader did not report its size."""
+    """The progress of a partition reassignment.
+
+    `total_bytes` is the size of the leader's log times the number of replicas being added. Both byte counts
+    are 0 if the leader did not report its size.
+    """
 
     move: Reassignment
     copied_bytes: int
@@ -30,7 +33,7 @@ class MoveProgress:
 
 
 async def moves_in_progress(cluster: Cluster, topics: Iterable[str] = ()) -> list[MoveProgress]:
-    """Return the moves in progress, with the sizes that their brokers report."""
+    """Return the progress of the reassignments in these topics, or in all topics if none are named."""
     moves = await cluster.admin.list_reassignments(topics)
     if not moves:
         return []

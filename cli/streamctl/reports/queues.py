@@ -1,6 +1,4 @@
-"""Reports on work queues: their job counts, their workers, why jobs are not moving, and their dead
-letters.
-"""
+"""Reports on work queues: their job counts, workers and dead letters, and why jobs are waiting."""
 
 from __future__ import annotations
 
@@ -36,8 +34,9 @@ class QueueView(NamedTuple):
 
 
 class DeadLetter(NamedTuple):
-    """The offset of a record in the dead-letter topic, and the failure details from its headers. Records that
-    other producers wrote to that topic have no such details.
+    """A job that failed permanently: its offset in the dead-letter topic, and the details from its headers.
+
+    The details are None for records that other producers wrote to that topic.
     """
 
     offset: int
@@ -65,7 +64,7 @@ async def describe_queue(cluster: Cluster, name: str) -> QueueView:
     try:
         settings = await cluster.admin.describe_topic_settings(info.definition.topic)
         retention_ms = int(settings["retention_ms"].value)
-    except UnknownTopicError:  # The description lists this among its problems.
+    except UnknownTopicError:  # `info.problems` already reports the missing topic.
         retention_ms = -1
     return QueueView(info, retention_ms if retention_ms >= 0 else None, cluster.client.clock.now_ms())
 
@@ -139,9 +138,7 @@ def queue_fields(view: QueueView) -> dict[str, object]:
 
 
 def queue_tables(view: QueueView) -> list[Table]:
-    """Return the tables of `queue describe`: the queue's summary and definition, and its workers, jobs and
-    problems if it has any.
-    """
+    """Return the tables of `queue describe`: summary, definition, and any workers, jobs and problems."""
     info, found = view.info, Table(("FINDING",), [(each,) for each in findings(view)])
     tables = (summary_table([info]), definition_table(info), workers_table(info), jobs_table(view), found)
     return [table for table in tables if table.rows]
@@ -160,8 +157,7 @@ def workers_table(info: QueueInfo) -> Table:
 
 
 def jobs_table(view: QueueView) -> Table:
-    """Return a table of the queue's oldest job and its worst blocking jobs. A job blocks the later jobs that
-    have the same key."""
+    """Return a table of the queue's oldest job, and of the jobs that block the most others with their key."""
     rows = [_job_row(view, "oldest", view.info.oldest)] if view.info.HasField("oldest") else []
     rows += [_job_row(view, "blocking", each) for each in view.info.blocking]
     return Table(("JOB", "PARTITION", "OFFSET", "AGE", "FAILURES", "LOSSES", "BLOCKS", "WORKER"), rows)
@@ -204,7 +200,7 @@ def _age_ms(view: QueueView, job: UnfinishedRecord) -> int | None:
 
 
 def findings(view: QueueView) -> Iterator[str]:
-    """Yield the reasons why jobs are not moving, and what else needs attention."""
+    """Yield a message for each reason why the queue's jobs are waiting, and for each other problem."""
     info = view.info
     yield from info.problems
     yield from _obstacles(view)

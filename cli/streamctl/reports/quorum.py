@@ -1,4 +1,4 @@
-"""Formats the quorum's state as tables and JSON fields. Pure."""
+"""Formats the state of the coordinators' quorum as tables and JSON fields. This module performs no I/O."""
 
 from __future__ import annotations
 

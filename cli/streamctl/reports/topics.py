@@ -45,7 +45,7 @@ class PartitionDescription:
     held_by_producer: int | None = None
     """The producer whose open transaction holds back the last stable offset."""
     compacted_up_to: int | None = None
-    """How far the leader has compacted its log. Replicas compact independently."""
+    """The offset up to which the leader has compacted its log. Other replicas may be at other offsets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +121,10 @@ async def _oldest_open_producer(cluster: Cluster, topic_partition: TopicPartitio
 
 
 def partition_state(partition: PartitionInfo, required_isr: int) -> str:
-    """Describe a partition's problems and then its moves, or return `ok` if it has neither."""
+    """Describe a partition's replication problem and any reassignment, as in "under-replicated; adds 4".
+
+    Returns "ok" if it has neither.
+    """
     return "; ".join([*_replication_problems(partition, required_isr), *_moves(partition)]) or "ok"
 
 
@@ -135,8 +138,9 @@ def _replication_problems(partition: PartitionInfo, required_isr: int) -> Iterat
 
 
 def _awaited_brokers(partition: PartitionInfo) -> str:
-    """Name the brokers that a leaderless partition waits for: its eligible leader replicas (ELR), or else its
-    last in-sync replicas.
+    """Return a suffix such as ", waits for broker 3" for the state of a partition that has no leader.
+
+    It names the eligible leader replicas (ELR), or else the last in-sync replicas.
     """
     brokers = partition.elr or partition.last_members
     return f", waits for {brokers_text(brokers)}" if brokers else ""

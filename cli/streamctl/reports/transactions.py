@@ -1,4 +1,4 @@
-"""Formats transactions as tables and JSON fields. Pure."""
+"""Formats transactions as tables and JSON fields. This module performs no I/O."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Turns the topics, partitions, offsets and directories that a user names into those of the cluster."""
+"""Parses the topics, partitions and offsets that a user names, and looks them up in the cluster."""

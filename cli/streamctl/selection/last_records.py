@@ -30,8 +30,7 @@ class Search:
         self._newest: deque[Sequence[int]] = deque()
         self._held = 0
         self.start = max(log_start, end - count)
-        """The first offset of the next range to read. Once `is_done` is set, this is the offset at which the
-        partition's last `count` records start."""
+        """The first offset of the next range to read or, once `is_done` is set, the result of the search."""
         self.stop = end
         self.is_done = self.start in (log_start, end)
 
@@ -43,9 +42,10 @@ class Search:
             self._held -= len(self._newest.popleft())
 
     def end_round(self) -> None:
-        """Finish one step of the backward search for a partition's last N records. Call this after reading
-        the offsets from `self.start` to `self.stop`. It either sets `is_done`, or moves that range further
-        back."""
+        """Finish the search by setting `is_done`, or move the range from `start` to `stop` further back.
+
+        Call this after passing every batch in the current range to `add`.
+        """
         if self._held >= self._missing:
             self.start, self.is_done = self._newest[0][self._held - self._missing], True
             return
@@ -60,10 +60,9 @@ class Search:
 async def starts_of_last_records(
     consumer: Consumer, count: int, log_starts: Offsets, ends: Offsets, *, stall_timeout_s: float
 ) -> Offsets:
-    """Return the offset at which each partition's last `count` records start, or its log start if it has
-    fewer.
+    """Return the offset at which each partition's last `count` records start.
 
-    This replaces the consumer's assignment.
+    For a partition with fewer records, that is its log start offset. This replaces the consumer's assignment.
     """
     searches = {each: Search(count, log_starts[each], end) for each, end in ends.items()}
     while pending := {each: search for each, search in searches.items() if not search.is_done}:

@@ -10,7 +10,7 @@
 
 A time of day needs a date, because 14:30 alone would mean the offsets from 14 to 30.
 
-This module is pure: it takes the current time and returns positions, which the caller looks up.
+The caller supplies the current time, and looks up the resulting positions. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -55,8 +55,10 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """A start or stop position that the user gave, to be resolved to an offset in each partition. `kind` says
-    whether `value` is an offset, a number of records before the end, or a time in ms since 1970."""
+    """A start or stop position that the user gave, to be resolved to an offset in each partition.
+
+    Depending on `kind`, `value` is an offset, a number of records before the end, or a time in ms since 1970.
+    """
 
     kind: Kind
     value: int = 0
@@ -81,7 +83,10 @@ def parse_offsets(text: str, *, now_ms: int) -> OffsetRange:
 
 
 def parse_span(start: str, until: str | None, *, now_ms: int) -> OffsetRange:
-    """Parse `start:until`. If `until` is None, `start` may be a range. Raises OffsetSyntaxError."""
+    """Parse a start position and an optional --until position into a range. Raises OffsetSyntaxError.
+
+    If `until` is None, `start` may itself be a range.
+    """
     wanted = parse_offsets(start, now_ms=now_ms)
     if until is None:
         return wanted

@@ -1,4 +1,4 @@
-"""Looks up the earliest and latest offsets of partitions, and the offsets of positions in them."""
+"""Looks up the earliest and latest offsets of partitions, and resolves positions such as a time."""
 
 from __future__ import annotations
 
@@ -38,15 +38,14 @@ class PartitionOffsets:
     at_ms: int | None = None
 
     def resolve(self, position: Position) -> int:
-        """Return the offset in this partition of a position, such as the start, a time or the last
-        N records.
-        """
+        """Return this partition's offset for `position`, which must be the one passed to `find_offsets`."""
         return resolve(position, log_start=self.earliest, end=self.latest, found=self.at_offset)
 
 
 async def named_partitions(cluster: Cluster, names: Sequence[str]) -> list[TopicPartition]:
     """Expand TOPIC, PATTERN and TOPIC:PARTITION into distinct partitions, or return all if `names` is empty.
-    Raises CommandError for any that do not exist.
+
+    Raises CommandError if a topic or partition does not exist, or a pattern matches nothing.
     """
     topics = {topic.name: topic.partitions for topic in await listed(cluster, ())}
     if not names:
@@ -96,9 +95,7 @@ async def find_offsets(
 async def _last_records(
     cluster: Cluster, known: Mapping[TopicPartition, PartitionOffsets], count: int
 ) -> Mapping[TopicPartition, int]:
-    """Return where each partition's last `count` records start, counting as a read-committed consumer
-    does.
-    """
+    """Return the offset at which each partition's last `count` committed records start."""
     log_starts = {each: offsets.earliest for each, offsets in known.items()}
     try:
         async with Consumer(cluster.client) as consumer:
@@ -130,7 +127,7 @@ def _offsets(
 def known_offsets(
     found: Mapping[TopicPartition, PartitionOffsets | StreamkeepError],
 ) -> dict[TopicPartition, PartitionOffsets]:
-    """Return the offsets. Raises CommandError, naming the first failure, if any lookup failed."""
+    """Return the results of `find_offsets`, or raise CommandError if the lookup failed for any partition."""
     check_offsets(found)
     return {each: offsets for each, offsets in found.items() if isinstance(offsets, PartitionOffsets)}
 

@@ -1,4 +1,7 @@
-"""Selects the topics and partitions that `consume` reads, including those created later. Pure."""
+"""Selects the topics and partitions that `consume` reads, including those created later.
+
+This module performs no I/O.
+"""
 
 from __future__ import annotations
 
@@ -32,15 +35,16 @@ class TopicChoice:
 
     @property
     def has_patterns(self) -> bool:
-        """Whether topics created later can match."""
+        """Whether the selection includes a pattern, which topics that are created later could match."""
         return bool(self._patterns)
 
     def matches(self, topic: str) -> bool:
         return topic in self._names or any(pattern.search(topic) for pattern in self._patterns)
 
     def check(self, counts: Mapping[str, int]) -> None:
-        """Raise CommandError if a named topic or partition does not exist. `counts` has the partition count
-        of each existing topic.
+        """Raise CommandError if a named topic or partition does not exist.
+
+        `counts` has the partition count of each existing topic.
         """
         for name in self._names:
             if name not in counts:

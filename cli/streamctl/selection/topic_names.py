@@ -1,4 +1,4 @@
-"""Resolves topic names and shell patterns. A topic's name never contains `*`, `?` or `[`."""
+"""Resolves topic names and shell patterns. A name with `*`, `?` or `[` is a pattern."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ def is_pattern(text: str) -> bool:
 
 
 def matching(names: Iterable[str], known: Sequence[str]) -> list[str]:
-    """Return the distinct topics that are named or matched. Raises CommandError for an unknown name,
-    suggesting a similar one, and for a pattern that matches nothing.
+    """Return the distinct topics in `known` that `names` selects, by name or by shell pattern.
+
+    Raises CommandError for an unknown name, suggesting a similar one, and for a pattern that matches nothing.
     """
     found: dict[str, None] = {}
     for name in names:

@@ -30,8 +30,7 @@ _POLL_S = 0.05
 _REQUEST_TIMEOUT_MS = 10_000
 _MAX_ERROR_CHARACTERS = 4_000
 _OVERHEAD_BYTES = GIB
-"""The memory that the process may use beyond DuckDB's limit, which does not cover Python, thread stacks and
-large values.
+"""The extra memory for Python, thread stacks and large values, which DuckDB's limit does not cover.
 """
 
 
@@ -53,8 +52,9 @@ class Query:
             return Failure(failure.message[:_MAX_ERROR_CHARACTERS], failure.exit_code)
 
     def _run(self) -> QueryResult:
-        """Run the query and return its first rows. Nothing is closed afterwards, because the process exits as
-        soon as it has replied.
+        """Run the query and return its first rows.
+
+        The client and the session are not closed, because the process exits as soon as it has replied.
         """
         from streamctl.sql.session import Options, Session
 

@@ -1,8 +1,8 @@
-"""Runs one query for the console in a restricted child process. This is the parent's side of `child`.
+"""Runs one SQL query for the web console in a restricted child process, whose main program is `child.py`.
 
-The parent sends a `Request`. The child sends a `Progress` now and then, and ends with a `QueryResult` or a
-`Failure`. The query gets its own process and spill folder, which are both removed however it ends. DuckDB's
-settings keep it from files and the network; they are not an operating system sandbox.
+The parent sends a `Request`. The child sends `Progress` messages, and finally a `QueryResult` or a `Failure`.
+Each query gets its own process and temporary directory, which are removed however the query ends. DuckDB's
+settings deny the query access to files and the network, but there is no operating system sandbox.
 """
 
 from __future__ import annotations
@@ -28,8 +28,7 @@ _INHERITED = ("PYTHONPATH", "LD_LIBRARY_PATH", "SSL_CERT_FILE", "SSL_CERT_DIR")
 It needs them to start and to verify certificates.
 """
 _SMALL_FOOTPRINT = {"ARROW_DEFAULT_MEMORY_POOL": "system", "OMP_NUM_THREADS": "1", "MALLOC_ARENA_MAX": "2"}
-"""Environment variables that stop libraries from reserving unused memory, which would count against the child
-process's memory limit.
+"""Environment variables that stop libraries from reserving memory that would count against the child's limit.
 """
 
 
@@ -54,7 +53,7 @@ class Failure(msgspec.Struct, frozen=True, tag=True):
 
 
 class QueryResult(msgspec.Struct, frozen=True, tag=True):
-    """The first rows of a result. Cells are text, so that numbers keep their digits."""
+    """The first rows of a SQL query's result. Cells are text, so that numbers keep all their digits."""
 
     columns: list[tuple[str, str]]
     """The name and DuckDB type of each column."""
@@ -66,8 +65,7 @@ class QueryResult(msgspec.Struct, frozen=True, tag=True):
 
 
 def child_environment() -> dict[str, str]:
-    """Return the environment for a subprocess that runs a console user's query or search. It contains none of
-    this process's secrets."""
+    """Return a minimal environment, free of this process's secrets, for running a user's query or search."""
     return {name: os.environ[name] for name in _INHERITED if name in os.environ} | _SMALL_FOOTPRINT
 
 
@@ -83,10 +81,10 @@ async def run_query(
     on_progress: Callable[[int], None] | None = None,
     registry: Mapping[str, str] | None = None,
 ) -> QueryResult:
-    """Run one SELECT, DESCRIBE or SUMMARIZE in a subprocess, which cancelling kills. Raises CommandError.
+    """Run one SELECT, DESCRIBE or SUMMARIZE in a child process, killed on cancellation. Raises CommandError.
 
-    `security` has the options of `ClientSecurity.from_options`. `memory_bytes` is DuckDB's limit, beyond
-    which it spills to disk. `on_error` is that of `TopicTable`. `on_progress` receives the number of records
+    `security` has the options of `ClientSecurity.from_options`. DuckDB spills to disk beyond `memory_bytes`.
+    `on_error` applies to values that do not fit their column. `on_progress` receives the number of records
     read so far. `registry` has the options of a schema registry that decodes values.
     """
     if len(sql) > MAX_QUERY_CHARACTERS:

@@ -1,4 +1,4 @@
-"""The result of a query, and its forms as CSV and as JSON lines. No I/O."""
+"""The result of a SQL query, and its formatting as CSV or JSON lines."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _LINE_BREAKS = str.maketrans("\r\n", "  ")
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """The columns of a result, and its rows, which are computed as `chunks` is read."""
+    """The columns and rows of a SQL query's result. The rows are computed lazily, as `chunks` is read."""
 
     names: Sequence[str]
     types: Sequence[str]
@@ -49,8 +49,10 @@ def _cell(text: str | None, *, spreadsheet: bool) -> str:
 
 
 def json_lines(names: Sequence[str], rows: Iterable[Row], *, prefix: str = "") -> str:
-    """Return one line with a JSON object for each row. Each cell must already be JSON text, except that a
-    bare NaN or infinity is accepted and put in quotes."""
+    """Return one line with a JSON object for each row.
+
+    Each cell must already be JSON text, except that a bare NaN or infinity is accepted and put in quotes.
+    """
     labels = [json.dumps(name, ensure_ascii=False) + ": " for name in _unique(names)]
     objects = (
         ", ".join(label + (cell or "null") for label, cell in zip(labels, row, strict=True)) for row in rows
@@ -63,9 +65,7 @@ def json_lines(names: Sequence[str], rows: Iterable[Row], *, prefix: str = "") -
 
 
 def _unique(names: Sequence[str]) -> list[str]:
-    """Add a suffix to repeated column names, which a join can produce. A JSON parser would keep only the last
-    column of each name.
-    """
+    """Add a suffix to repeated column names, as from a join, because JSON parsers keep only one of each."""
     unique: list[str] = []
     for name in names:
         candidate, number = name, 0

@@ -45,15 +45,14 @@ _NOTHING_IMPLICIT: dict[str, Any] = {
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """How a session runs its queries."""
+    """The limits and options of a SQL `Session`. DuckDB writes its temporary files to `spill_folder`."""
 
     spill_folder: str
     memory_bytes: int = GIB
     table_options: dict[str, Any] = field(default_factory=dict)
     """Keyword arguments for each TopicTable."""
     is_restricted: bool = False
-    """Whether to accept only a single SELECT, and deny it the network and all files except DuckDB's temporary
-    ones.
+    """Whether to accept only a single SELECT, and deny it the network and all files but DuckDB's own.
     """
     max_spill_bytes: int = 4 * GIB
     """The limit on the temporary files that DuckDB writes when a query exceeds its memory.
@@ -63,9 +62,10 @@ class Options:
 
 
 class Session:
-    """Runs statements in one thread. Other threads may call `interrupt` and `stats`.
+    """Runs SQL statements against the cluster's topics. Use it as a context manager.
 
-    Its methods raise CommandError. Use it with `with`.
+    Statements run in one thread, but other threads may call `interrupt` and `stats`. Failures are raised as
+    CommandError.
     """
 
     def __init__(self, client: Client, topics: Sequence[str], options: Options) -> None:
@@ -213,7 +213,7 @@ class Session:
         self._database.execute(f"create view {schema}.{quoted(topic)} as from {quoted(source)}")
 
     def _result(self, relation: duckdb.DuckDBPyRelation, *, as_json: bool) -> Result:
-        """Have DuckDB format the values, so that no digit is lost in a conversion to Python's types."""
+        """Return a relation's result. DuckDB formats the values, so that no digits are lost."""
         types = list(map(str, relation.types))
         is_numeric = [each in ("FLOAT", "DOUBLE") or bool(_EXACT_NUMBER.fullmatch(each)) for each in types]
         cells = (
@@ -231,8 +231,10 @@ class Session:
 
     @contextmanager
     def _reporting_errors(self) -> Iterator[None]:
-        """Convert DuckDB's errors to CommandError. If reading a topic failed, report the original error, of
-        which DuckDB keeps only the text.
+        """Convert DuckDB's errors to CommandError.
+
+        If reading a topic failed, the original exception is reported instead, because DuckDB keeps only its
+        text.
         """
         try:
             yield

@@ -26,9 +26,7 @@ if TYPE_CHECKING:
 WHOLE = 1_000
 """A length limit for command summaries that is high enough that click never truncates one."""
 COMPLETION_VARIABLE = "_STREAMCTL_COMPLETE"
-"""The environment variable that the shell completion script sets when it runs streamctl to get
-completions.
-"""
+"""The environment variable that the shell completion script sets when it asks streamctl for completions."""
 
 
 class LazyCommand(NamedTuple):
@@ -67,7 +65,7 @@ class NounGroup(click.Group):
 
 
 class RootGroup(NounGroup):
-    """The root: lazily loaded commands, and the one place where exceptions become exit codes."""
+    """The top-level `streamctl` group. It loads commands lazily, and turns exceptions into exit codes."""
 
     def __init__(self, *args: Any, sections: Mapping[str, Mapping[str, LazyCommand]], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -141,8 +139,9 @@ class ClickFailure(click.ClickException):
 
 @contextmanager
 def _exit_codes(is_debug: Callable[[], bool]) -> Iterator[None]:
-    """Convert exceptions to exit codes. After Ctrl-C or a broken pipe, buffered output is discarded, because
-    flushing it could block forever.
+    """Convert the block's exceptions to error messages and exit codes.
+
+    After Ctrl-C or a broken pipe, buffered output is discarded, because flushing it could block forever.
     """
     try:
         yield
@@ -171,7 +170,7 @@ def _exit_codes(is_debug: Callable[[], bool]) -> Iterator[None]:
 
 
 def _unknown_option(error: click.NoSuchOption) -> click.UsageError:
-    """Return a usage error that suggests only the closest option, where click would list all near ones."""
+    """Return a usage error that suggests only the closest option, whereas click lists all similar ones."""
     name = error.option_name
     return click.UsageError(
         f"there is no option '{name}'{did_you_mean(name, error.possibilities or ())}", error.ctx

@@ -1,5 +1,6 @@
-"""Formats help for narrow terminals. Unless all terms are short, each is printed above its description, so
-that no column is only a few letters wide.
+"""Formats help text so that it also fits narrow terminals.
+
+There, long option and command names are printed above their descriptions instead of beside them.
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ def heeded_signals() -> list[signal.Signals]:
 
 
 class _Interruption:
-    """Cancels the task on the first interruption, and ignores later ones so that cleanup can finish."""
+    """Cancels the command's task on the first signal or broken pipe. Later ones cannot disturb cleanup."""
 
     def __init__(self) -> None:
         self.reset()

@@ -46,7 +46,7 @@ def json_text(data: object, *, indent: int | None = None) -> str:
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Ask for confirmation on a terminal, unless `yes` is set. Raises click.Abort if the user declines."""
+    """Ask for confirmation, unless `yes` is set or stdin is not a terminal. Raises click.Abort on "no"."""
     if not yes and sys.stdin.isatty():
         click.confirm(escape_text(question), abort=True, err=True)
 
@@ -77,7 +77,8 @@ def terminal_width(stream: TextIO) -> int | None:
 
 
 def is_colourful(stream: TextIO) -> bool:
-    """Return whether to use colors and progress bars: the stream is a terminal other than a dumb one, and
-    NO_COLOR (no-color.org) is not set.
+    """Return whether to use colors and progress bars on the stream.
+
+    That requires a terminal other than a dumb one, and NO_COLOR (no-color.org) to be unset or empty.
     """
     return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"

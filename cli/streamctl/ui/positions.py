@@ -1,4 +1,7 @@
-"""Parses position options, resolving relative times with this machine's clock."""
+"""Parses options that name a position in a partition, such as an offset or a time.
+
+Relative times such as `@-1h` are resolved with this machine's clock.
+"""
 
 from __future__ import annotations
 

@@ -22,8 +22,9 @@ QUIET_S = 60.0
 
 
 class Notes(logging.Handler):
-    """Shows each kind of warning once, however many partitions it affects. The kind is the message template
-    without its arguments.
+    """A logging handler that shows the SDK's warnings on stderr, without repeats.
+
+    Warnings with the same message template count as repeats, even if they concern different partitions.
     """
 
     def __init__(self) -> None:

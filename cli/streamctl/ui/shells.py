@@ -24,9 +24,7 @@ from click.shell_completion import (
 )
 
 CUTS = frozenset("=:")
-"""The characters at which bash splits words for completion (COMP_WORDBREAKS) that can occur inside
-streamctl's arguments.
-"""
+"""The characters in streamctl's arguments at which bash splits words for completion (COMP_WORDBREAKS)."""
 
 _SPECIAL = re.compile(r"[^\w@%+=:,./-]")
 _SPECIAL_IN_QUOTES = re.compile(r"""['"\\$`!]""")
@@ -109,7 +107,7 @@ class TypedLine(NamedTuple):
 
 
 def typed(words: Sequence[str], current: int) -> TypedLine:
-    """Rejoin the words that bash has split at `=` and `:`, up to the word at index `current`. Pure.
+    """Rejoin the words that bash has split at `=` and `:`, up to the word at index `current`.
 
     For example, `--set`, `=`, `durability` becomes `--set=durability`.
     """

@@ -12,9 +12,7 @@ if TYPE_CHECKING:
 
 
 class _Stderr(io.FileIO):
-    """Discards messages that cannot be written, as to a full disk or a closed pipe, so that such a failure
-    affects neither records in flight nor the exit code.
-    """
+    """A stderr that ignores write errors, so that a full disk or a closed pipe cannot make a command fail."""
 
     def write(self, data: ReadableBuffer, /) -> int:
         try:
@@ -24,9 +22,7 @@ class _Stderr(io.FileIO):
 
 
 def prepare_streams() -> None:
-    """Replace streams that the caller closed (`<&-`, `>&-`) with the null device, and make stderr ignore
-    write errors.
-    """
+    """Replace closed standard streams (`<&-`, `>&-`) with the null device, and ignore errors on stderr."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - for as long as the process lives

@@ -83,7 +83,7 @@ def _selections(
 def _grid(
     columns: Sequence[_Column], width: int | None, *, compact: bool, gap: int, bold: bool
 ) -> str | None:
-    """Return one line for each row, or None if the columns do not fit."""
+    """Return the table as text with one line for each row, or None if the columns do not fit in `width`."""
     widths = [each.width(compact=compact) for each in columns]
     cells = [each.cells for each in columns]
     indent = sum(widths[:-1]) + gap * (len(widths) - 1)

@@ -21,9 +21,7 @@ class _Dumper(yaml.SafeDumper):
         super().increase_indent(flow, indentless=False)
 
     def represent_str(self, data: str) -> yaml.ScalarNode:
-        """Quote all but simple words. PyYAML would leave `1e3` and `y` bare, which others read as a number
-        and a boolean.
-        """
+        """Quote all but simple words. PyYAML would leave `1e3` and `y` bare, which other parsers misread."""
         is_plain = _WORD.fullmatch(data) and data.lower() not in _KEYWORDS
         return self.represent_scalar("tag:yaml.org,2002:str", data, style=None if is_plain else '"')
 

@@ -1,4 +1,4 @@
-"""Role files: templates of ACLs in TOML. docs/operations/authorization.md has the format."""
+"""Expands roles into ACL rules. A role is a TOML template, described in docs/operations/authorization.md."""
 
 from __future__ import annotations
 

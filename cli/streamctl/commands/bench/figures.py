@@ -1,4 +1,4 @@
-"""Benchmark results: counts, times and percentiles. Pure."""
+"""The results of a benchmark: counts, times and percentiles. This module performs no I/O."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class Measured:
 
 
 def percentiles(times_ms: Sequence[float]) -> dict[str, Cell]:
-    """Return the percentiles of the timings, or None if there are no timings.
+    """Return the percentiles of the timings by name, such as `p99`. Each is None if there are no timings.
 
     The nearest-rank method is used, so each percentile is a measured value.
     """

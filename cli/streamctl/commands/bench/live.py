@@ -18,7 +18,7 @@ _MIB = 1 << 20
 
 @dataclass
 class Progress:
-    """The work done so far. `total` is the expected number of records, or 0 if unknown."""
+    """The records and bytes that a benchmark has processed. `total` is the expected record count, or 0."""
 
     records: int = 0
     size_bytes: int = 0

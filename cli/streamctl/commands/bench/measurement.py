@@ -32,8 +32,9 @@ class Measurement:
 
     @contextmanager
     def timed(self, *names: str) -> Iterator[None]:
-        """Measure the block's duration, even if it raises. Each name gets an empty sample list in
-        `times_ms`.
+        """Time the block as the benchmark's duration, even if the block raises.
+
+        `names` are the kinds of timing that the block will collect. Each gets an empty list in `times_ms`.
         """
         self.times_ms = {name: [] for name in names}
         self._begin_s = self.clock.monotonic()

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 CHUNK_RECORDS = 1_000
 """The number of records that are sent and timed together."""
 MARK_BYTES = 16
-"""The size of the prefix that identifies a timed record: a run id and a sequence number."""
+"""The size of the value prefix that identifies a latency test record: a random id and a sequence number."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +161,10 @@ async def latency(
 
 
 async def _read(consumer: Consumer, sent_s: dict[bytes, float], read_ms: list[float]) -> None:
-    """Consume the benchmark's records, and note each one's end-to-end latency. Other records are ignored."""
+    """Consume the benchmark's records, and append each one's end-to-end latency to `read_ms`.
+
+    `sent_s` maps the value prefix of each record in flight to its send time. Other records are ignored.
+    """
     clock = RealClock()
     async for batch in consumer.batches():
         now_s = clock.monotonic()

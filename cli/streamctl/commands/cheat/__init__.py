@@ -1,1 +1,1 @@
-"""Worked examples, a page at a time."""
+"""`streamctl cheat`: show example commands by subject."""

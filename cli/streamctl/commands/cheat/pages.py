@@ -1,4 +1,4 @@
-"""The cheat pages. Every example is a shell command line, and a test parses each of them."""
+"""The example commands that `streamctl cheat` shows, by subject. A test parses each of them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class Example(NamedTuple):
-    """A description and the command that does it."""
+    """An example command and what it does. `does` is empty if the previous example's text covers it."""
 
     does: str
     command: str

@@ -1,4 +1,7 @@
-"""The commands that change connectors. They write to the control topic, which the workers read."""
+"""Implements the `streamctl connect` commands that change connectors.
+
+Each change is written to the topic `__connect`, from which the workers read it.
+"""
 
 from __future__ import annotations
 

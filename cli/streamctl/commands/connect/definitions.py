@@ -1,4 +1,4 @@
-"""A connector's definition from the command line: a file, or a connector and SETTING=VALUE pairs."""
+"""Builds a connector's definition from a TOML file, or from a connector type and SETTING=VALUE arguments."""
 
 from __future__ import annotations
 
@@ -74,9 +74,10 @@ def _normalized(value: object) -> object:
 
 
 def _value(setting: Setting, text: str) -> object:
-    """Parse the VALUE of SETTING=VALUE into the setting's type.
+    """Parse the VALUE of SETTING=VALUE into a form that the setting accepts.
 
-    It is tried as TOML, as plain text and as a comma-separated list, in that order.
+    The text is tried as TOML, as plain text and as a comma-separated list, in that order. If the setting
+    accepts none of these, the first is returned, and validation rejects it later.
     """
     readings: list[object] = [text, text.split(",")]
     with suppress(tomllib.TOMLDecodeError):

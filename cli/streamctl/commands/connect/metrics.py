@@ -1,7 +1,7 @@
 """The Prometheus endpoint of `connect worker` and `connect run`.
 
-Each process exports every connector of the cluster, as `connect status` shows it. A task whose worker has
-died is therefore reported by the others.
+Each process exports the status of every connector in the cluster, as `connect status` shows it. The tasks of
+a worker that has died are therefore still reported by the other workers.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _logger = logging.getLogger("streamkeep.connect.metrics")
 
 
 async def serve_during(work: Callable[[], Awaitable[T]], connection: Connection, address: str) -> T:
-    """Serve the metrics at host:port until `work` ends."""
+    """Run `work` and return its result, serving the connector metrics at `address` (HOST:PORT) meanwhile."""
     metrics = Metrics()
     endpoint = MetricsEndpoint(metrics)
     async with connection.client() as client, open_control(client) as log:
@@ -47,8 +47,9 @@ async def serve_during(work: Callable[[], Awaitable[T]], connection: Connection,
 
 
 class ConnectorMetrics:
-    """The Prometheus metrics of all connectors. The record counts are gauges, not counters, because they
-    restart at zero whenever a task restarts.
+    """The Prometheus metrics of all connectors.
+
+    The record counts are gauges, not counters, because they restart at zero whenever a task restarts.
     """
 
     def __init__(self, metrics: Metrics) -> None:

@@ -1,4 +1,4 @@
-"""The commands that run connectors in this process."""
+"""Implements `streamctl connect check`, `run` and `worker`, which run connector code on this machine."""
 
 from __future__ import annotations
 

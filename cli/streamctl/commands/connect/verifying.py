@@ -1,4 +1,4 @@
-"""`streamctl connect verify`: finds the connector's settings, runs the comparison and prints its results."""
+"""Implements `streamctl connect verify`, which compares a connector's database tables with their topics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands that show plugins, connectors and offsets."""
+"""Implements the `streamctl connect` commands that show plugins, connectors and offsets."""
 
 from __future__ import annotations
 

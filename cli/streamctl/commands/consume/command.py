@@ -191,7 +191,7 @@ def consume(invocation: Invocation, /, **asked: Any) -> None:
 
 @contextmanager
 def _reporting_count(sink: Sink) -> Iterator[None]:
-    """Report the number of records when the block ends, including on Ctrl-C."""
+    """Print the number of records consumed when the block ends normally or is interrupted by Ctrl-C."""
     try:
         yield
     except KeyboardInterrupt:

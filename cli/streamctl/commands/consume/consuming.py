@@ -33,7 +33,7 @@ class Spans:
 
 
 class Sink:
-    """Filters and formats batches, and writes at most `count` matching records.
+    """The output of `consume`: filters and formats batches, and writes at most `count` matching records.
 
     The counters `examined` and `written` remain valid if reading is interrupted.
     """
@@ -91,7 +91,7 @@ async def find_spans(
     until_end: bool,
     stall_timeout_s: float,
 ) -> Spans:
-    """Convert the range `wanted` to start and stop offsets. `until_end` stops at the current end."""
+    """Convert the user's range to offsets. With `until_end`, an open range stops at the current end."""
     log_starts = await consumer.beginning_offsets(topic_partitions)
     ends = await consumer.end_offsets(topic_partitions)
     _refuse_offset_out_of_range(wanted.start, log_starts, ends)

@@ -68,16 +68,16 @@ class PartitionDiscovery:
             await asyncio.wait([task])
 
     def mark_assigned(self, read: Offsets) -> None:
-        """Record that the consumer now reads these partitions, so that they no longer count as newly
-        found.
-        """
+        """Remove these partitions from `found`, because the consumer has been assigned them."""
         self.found = {partition: start for partition, start in self.found.items() if partition not in read}
         if not self.found:
             self.arrived.clear()
 
     async def forget_deleted(self) -> set[str]:
-        """Return the topics that have been deleted, and forget them, so that a recreated topic is found as
-        new.
+        """Stop tracking the topics that no longer exist, and return their names.
+
+        If such a topic is created again, it is discovered as a new topic. Does nothing unless the user
+        selected topics by a pattern.
         """
         if not self._choice.has_patterns:
             return set()
@@ -94,9 +94,8 @@ class PartitionDiscovery:
             try:
                 await self._poll_once()
             except StreamkeepError as error:
-                _logger.debug(
-                    "could not check for new partitions: %s", error
-                )  # keep reading, and retry at the next check
+                # Keep reading, and retry at the next check.
+                _logger.debug("could not check for new partitions: %s", error)
 
     async def _poll_once(self) -> None:
         selected = self._choice.select(await self._partition_counts())
@@ -114,8 +113,8 @@ async def follow(consumer: Consumer, starts: Offsets, sink: Sink, discovery: Par
     """Consume from the offsets `starts`, and pass the records to the sink in order of arrival.
 
     Stops when the sink reaches its record limit, or when every partition has been read to its end and nothing
-    has arrived for the consumer's `idle_timeout_ms`. A deleted topic is skipped if a pattern selected it. If
-    the user named it, UnknownTopicError is raised.
+    has arrived for the consumer's `idle_timeout_ms`. If a topic is deleted, it is skipped if the user's
+    selection includes a pattern. Otherwise UnknownTopicError is raised.
     """
     await consumer.assign(starts)
     examined = -1

@@ -27,7 +27,7 @@ COMMIT_S = 1.0
 
 
 class Printed:
-    """Tracks the offsets that have been printed but not committed yet."""
+    """Tracks, for each partition, the offset up to which records have been printed, and commits it."""
 
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer
@@ -38,9 +38,7 @@ class Printed:
         self._offsets[topic_partition] = next_offset
 
     def forget(self, partitions: Iterable[TopicPartition]) -> None:
-        """Forget the uncommitted offsets of lost partitions. Their new owners will read those records
-        again.
-        """
+        """Drop the uncommitted offsets of lost partitions. Their new owners will read those records again."""
         for each in partitions:
             self._offsets.pop(each, None)
 
@@ -81,7 +79,7 @@ async def consume_with_group(
     await consumer.subscribe(topics, on_revoked=printed.commit, on_lost=printed.forget)
     async with _committing(printed), aclosing(consumer.batches(until=ends)) as batches:
         async for batch in batches:
-            position = consumer.position(batch.topic_partition)  # past the markers that follow the batch
+            position = consumer.position(batch.topic_partition)  # past any trailing transaction markers
             printed_end = await sink.take(batch)
             printed.add(batch.topic_partition, position if printed_end == batch.next_offset else printed_end)
             if sink.is_full:
@@ -117,9 +115,7 @@ async def _ends(cluster: Cluster, consumer: Consumer, topics: Topics) -> dict[To
 
 
 def subscribed(names: Sequence[str], *, is_regex: bool) -> Topics:
-    """Convert the topic arguments to a subscription: topic names, and RE2 patterns that match a whole
-    name.
-    """
+    """Convert the TOPIC arguments to a subscription: topic names, and patterns that match a whole name."""
     if is_regex:
         return [re.compile(f".*(?:{name}).*") for name in names]
     return [re.compile(_from_shell(name)) if is_pattern(name) else name for name in names]

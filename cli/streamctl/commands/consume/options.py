@@ -32,7 +32,7 @@ FRAMINGS = ("length", "keyed-length")
 
 @dataclass(frozen=True, slots=True)
 class ConsumeOptions:
-    """The options of `consume`, under their parameter names."""
+    """The command-line options of `consume`. The fields are named after the command's click parameters."""
 
     topics: tuple[str, ...]
     is_regex: bool
@@ -123,9 +123,7 @@ class ConsumeOptions:
 
 
 def _refuse_two(options: Mapping[str, object], what: str) -> None:
-    """Raise UsageError if more than one of these mutually exclusive options, which all set `what`, was
-    given.
-    """
+    """Raise UsageError if more than one of these options was given. `what` names what they all control."""
     given = [name for name, value in options.items() if value not in (None, False)]
     if len(given) > 1:
         raise click.UsageError(f"{' and '.join(given)} both set {what}; use only one")

@@ -1,1 +1,1 @@
-"""The demo: streams a month of real flights, kills a broker halfway, and checks that nothing is lost."""
+"""`streamctl demo`: stream a month of flight records, kill a broker halfway, and check that none is lost."""

@@ -63,9 +63,7 @@ def demo(invocation: Invocation, /, *, streams: bool, console: bool) -> None:
 
 
 def show(invocation: Invocation, outcome: Outcome) -> None:
-    """Print the demo's results: the delays by airline, the effect of killing the broker, and whether any
-    record was lost.
-    """
+    """Print the demo's results: the delays by airline, the effect of the broker kill, and any losses."""
     sent, read, broker_kill = len(outcome.sent), len(outcome.read), outcome.broker_kill
     carriers = [
         {

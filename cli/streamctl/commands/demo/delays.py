@@ -77,8 +77,10 @@ async def show_delays(invocation: Invocation) -> None:
 async def _stream(
     client: Client, flights: Sequence[bytes], view: Mapping[str, Delays], running: asyncio.Task[Any]
 ) -> dict[str, Delays]:
-    """Produce the demo's sample flight records, and keep redrawing a table of the delays in `view`. Stop when
-    the Streams application has counted every flight, has ended, or makes no more progress."""
+    """Produce the flight records, redrawing a table of the delays in `view`, and return the final delays.
+
+    Stops when the Streams application has counted every flight, has ended, or makes no more progress.
+    """
     sent, stall = 0, Stall(_STALL_S)
     async with Producer(client) as producer:
         with _live_table() as draw:

@@ -1,4 +1,4 @@
-"""The demo's departures as JSON records, and their totals by carrier. Pure, except for reading the file."""
+"""The demo's sample data: flight departures as JSON records, and their totals by carrier (airline)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,11 @@ def _typed(name: str, text: str) -> str | int | None:
 
 @dataclass(slots=True)
 class CarrierTally:
-    """The totals of one carrier's departures. A cancelled flight is counted, but adds no delay."""
+    """The totals of one carrier's departures.
+
+    `delayed` counts the flights with a known delay, even a zero or negative one, and so excludes cancelled
+    flights.
+    """
 
     departures: int = 0
     delayed: int = 0

@@ -1,4 +1,4 @@
-"""Runs the demo: start a cluster, stream, kill a leader while a group reads, and compare."""
+"""Runs the demo: starts a cluster, kills a leader while records flow, and checks that none is lost."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ BROKERS = 3
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The records sent and read, and the events of the run."""
+    """The demo's result: the values sent and read, and the effects of the broker kill and the rebalance."""
 
     sent: Sequence[bytes]
     read: Sequence[bytes | None]

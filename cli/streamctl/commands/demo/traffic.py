@@ -40,8 +40,7 @@ async def show_console() -> None:
 
 @asynccontextmanager
 async def flowing(bootstrap: str) -> AsyncIterator[None]:
-    """Produce sample flight records for the demo, while two consumer groups and a Streams application read
-    them."""
+    """Produce flight records while the block runs. Two consumer groups and a Streams app read them."""
     app = delays_app()
     async with Client(bootstrap) as client, Producer(client) as producer:
         admin = Admin(client)
@@ -85,9 +84,7 @@ class _Flights:
         self._departures = cycle(zip(planes, values, strict=True))
 
     async def send(self, seconds: Sequence[int]) -> None:
-        """Send simulated traffic for each of the given seconds (Unix times), with timestamps in that
-        second.
-        """
+        """Send a batch of flights for each Unix time in `seconds`, timestamped within that second."""
         counts = {each: round(60 + 22 * math.sin(each / 47) + 9 * math.sin(each / 11)) for each in seconds}
         times_ms = [
             each * 1_000 + index * 1_000 // count for each, count in counts.items() for index in range(count)

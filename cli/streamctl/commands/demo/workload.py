@@ -26,15 +26,16 @@ GROUP = "departures"
 FIRST_MEMBERS = 2
 
 STALL_S = 15.0
-"""How long to wait for a new record before giving up on the rest."""
+"""How long the demo waits for the next record to be consumed before it treats the rest as missing."""
 
 POLL_S = 0.02
 
 
 @dataclass(slots=True)
 class BrokerKill:
-    """Records which broker the demo killed and when, and the times in seconds at which writes were
-    acknowledged.
+    """The broker that the demo killed, and the timings that show how long writes stalled as a result.
+
+    `killed_s` and `acknowledged_s` are the monotonic times of the kill and of each write acknowledgement.
     """
 
     broker: int
@@ -88,7 +89,7 @@ async def _kill_a_leader(admin: Admin, topic: str, kill: Callable[[int], None], 
 
 
 class Readers:
-    """Runs the group's members and collects the records that they read."""
+    """Runs the members of the demo's consumer group, and collects the records that they read."""
 
     def __init__(self, client: Client, topic: str, *, clock: Clock) -> None:
         self.values: dict[tuple[int, int], bytes | None] = {}

@@ -28,7 +28,7 @@ def command_hint(words: str) -> str:
 
 
 def data_dir_option(data_dir: Path) -> str:
-    """Return the --data-dir option, or "" for the default directory."""
+    """Return " --data-dir PATH" to append to a suggested command, or "" if `data_dir` is the default."""
     return "" if data_dir == default_data_dir() else f" --data-dir {shlex.quote(str(data_dir))}"
 
 
@@ -37,7 +37,7 @@ def as_flags(options: Mapping[str, str]) -> str:
 
 
 def how_to_connect(bootstrap: str, admin_files: Mapping[str, str]) -> str:
-    """Explain how to connect to a secured cluster."""
+    """Return instructions for connecting to a development cluster that uses TLS and authentication."""
     arguments = ", ".join(f"{name}={path!r}" for name, path in admin_files.items())
     return (
         "TLS, authentication and ACLs are on. To connect as the super user `admin`:\n"
@@ -48,13 +48,13 @@ def how_to_connect(bootstrap: str, admin_files: Mapping[str, str]) -> str:
 
 
 def how_to_connect_kafka(addresses: Sequence[str], *, is_secured: bool) -> str:
-    """Give the settings that a Kafka client needs."""
+    """Return a sentence that tells the user which settings a Kafka client needs for the cluster."""
     security = ", and security.protocol=SSL or SASL_SSL" if is_secured else ""
     return f"Kafka clients connect with bootstrap.servers={','.join(addresses)}{security}."
 
 
 class ClusterState(Enum):
-    """The state of the cluster that last used the directory."""
+    """The state of a development cluster. HALF_DEAD means some processes have exited."""
 
     STOPPED = "stopped"
     RUNNING = "running"

@@ -49,8 +49,8 @@ def planned(
 ) -> ClusterPlan:
     """Plan the development cluster's processes. An argument of None keeps the previous value or the default.
 
-    Raises UsageError if the coordinators could not find each other or form a quorum, or if the directory's
-    path is not UTF-8.
+    Raises UsageError if the options would leave out existing coordinators or change their ports, or if the
+    data directory's path is not UTF-8.
     """
     if problem := not_utf8(str(store.data_dir)):
         raise click.UsageError(f"the data directory {problem}: use another --data-dir")
@@ -80,7 +80,7 @@ def with_kafka(plan: ClusterPlan, store: ClusterStore, kafka_port: int | None) -
 
     If `kafka_port` is None, the default ports are used.
     """
-    if auto_create := os.environ.get(AUTO_CREATE_VARIABLE):  # The plan's own flag would override it.
+    if auto_create := os.environ.get(AUTO_CREATE_VARIABLE):  # The default flag would override it.
         plan = plan.with_settings({COORDINATOR: {}, BROKER: {"kafka_auto_create_topics": auto_create}})
     if kafka_port is None:
         return plan.with_kafka_ports(default_kafka_ports(plan, store.read_ports()))
@@ -99,7 +99,7 @@ def _note_coordinator_count(present: Sequence[int], count: int, *, is_explicit: 
 
 
 async def run_detached(invocation: Invocation, supervisor: Supervisor, store: ClusterStore) -> None:
-    """Start the cluster, announce it, and leave it running."""
+    """Start the cluster, print how to connect to it, and leave it running in the background."""
     is_new = not store.coordinators()
     await _start(supervisor, store)
     if not is_new:
@@ -127,7 +127,7 @@ def _console(supervisor: Supervisor, store: ClusterStore) -> AbstractAsyncContex
 async def run_attached(
     invocation: Invocation, supervisor: Supervisor, store: ClusterStore, *, with_console: bool = False
 ) -> None:
-    """Start the cluster, announce it, and wait until Ctrl-C or until every process has exited."""
+    """Start the cluster, print how to connect, and wait until Ctrl-C or until every process has exited."""
     is_new = not store.coordinators()
     await _start(supervisor, store)
     if not is_new:

@@ -1,6 +1,4 @@
-"""The subcommands of `streamctl mirror` that run, show and delete links, which copy topics between
-clusters.
-"""
+"""`streamctl mirror run|list|status|delete`: manage mirror links, which copy topics between clusters."""
 
 from __future__ import annotations
 

@@ -20,9 +20,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def link_options(function: F) -> F:
-    """Add the FILE argument and the options of a command that reads its clusters from a mirror link's
-    configuration file.
-    """
+    """Add the FILE argument (a mirror link's configuration file), --reverse and the common options."""
     file = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
     reverse = click.option("--reverse", is_flag=True, help="Exchange the file's source and destination.")
     return file(reverse(timeout_option(local_options(function))))
@@ -45,10 +43,7 @@ def load_link(invocation: Invocation, file: Path, *, reverse: bool = False) -> L
 
 @asynccontextmanager
 async def connected_to(invocation: Invocation, endpoint: Endpoint) -> AsyncIterator[Client]:
-    """Connect to the source or destination cluster of a mirror link, with the command's timeout.
-
-    It must be a Streamkeep cluster.
-    """
+    """Connect to the source or destination of a mirror link, which must be a Streamkeep cluster."""
     with usage_errors():
         client = endpoint.client(request_timeout_ms=round(invocation.request_timeout_s * 1_000))
     async with client:

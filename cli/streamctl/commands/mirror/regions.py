@@ -96,7 +96,7 @@ def switchover(
     metavar="OFFSETS",
     help="Leave this many offsets unused, so that new records do not reuse the offsets of lost ones.",
 )
-@click.option("--keep-all", is_flag=True, help="Cut nothing, even if that leaves transactions incomplete.")
+@click.option("--keep-all", is_flag=True, help="Truncate nothing, even if transactions are incomplete.")
 @dry_run_option
 @yes_option
 @cluster_options
@@ -133,7 +133,7 @@ def failback(invocation: Invocation, /, *, file: Path, reverse: bool, yes: bool,
     """
     config = load_link(invocation, file, reverse=reverse)
     _check_not_kafka(config, "a failback")
-    question = f"Cut the topics of {config.source} back, and make them mirrors of {config.destination}?"
+    question = f"Truncate the topics of {config.source}, and make them mirrors of {config.destination}?"
     _confirm(invocation, config, question, options, yes=yes)
     report = _run(invocation, config, lambda admin: admin.failback(config, progress=note, **options))
     _show(invocation, config.name, report, f"read-only in {config.source}", options)
@@ -171,9 +171,7 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
 
 
 def _run(invocation: Invocation, config: LinkConfig, work: Callable[[Admin], Awaitable[T]]) -> T:
-    """Connect to the mirror link's destination cluster, call `work` with its admin client, and return the
-    result.
-    """
+    """Call `work` with an admin client for the mirror link's destination cluster, and return its result."""
     from streamctl.ui.interrupts import run
     from streamctl.ui.sdk_log import showing_sdk_warnings
     from streamkeep.mirror.operations.steps import admin_of

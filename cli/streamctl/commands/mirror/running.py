@@ -26,7 +26,7 @@ _logger = logging.getLogger("streamkeep.mirror.metrics")
 
 
 def run_until_interrupted(invocation: Invocation, config: LinkConfig, metrics_address: str | None) -> None:
-    """Run a link until a signal arrives or the link fails."""
+    """Run a mirror link in this process until it fails or a signal such as Ctrl-C arrives."""
     log_to_stderr(logging.DEBUG if invocation.debug else logging.WARNING, "%(asctime)s %(message)s")
     if not invocation.debug:
         logging.getLogger("streamkeep.mirror").setLevel(logging.INFO)
@@ -87,12 +87,12 @@ class LinkMetrics:
         self._holes = gauge(
             "mirror_link_holes", "Times that records were deleted before being copied", by_topic
         )
-        self._cuts = gauge("mirror_link_cuts", "Times that a partition was cut or copied again", by_topic)
+        self._cuts = gauge("mirror_link_cuts", "Times that a partition was truncated or recopied", by_topic)
         self._topics = gauge("mirror_link_topics", "Topics in each state", ("link", "state"))
         self._partitions = gauge(
             "mirror_link_partitions", "Partitions by their topic's state", ("link", "state")
         )
-        self._errors = gauge("mirror_link_errors", "Jobs of the link's leader that are failing", ("link",))
+        self._errors = gauge("mirror_link_errors", "Background tasks of the link that are failing", ("link",))
 
     def update(self) -> None:
         """Set the metrics from the link's current status."""

@@ -1,4 +1,4 @@
-"""Throttles replica moves, and waits for them to finish."""
+"""Throttles partition reassignments (replica moves), and waits for them to finish."""
 
 from __future__ import annotations
 
@@ -19,11 +19,10 @@ if TYPE_CHECKING:
     from streamctl.invocation import Invocation
 
 POLL_S = 0.5
-"""The minimum interval between polls of the moves in progress."""
+"""The minimum interval between two polls of the reassignments in progress."""
 
 PAUSE_RATIO = 9
-"""The pause after a poll lasts this many times as long as the poll took, to limit the load on a large
-cluster.
+"""The ratio of the pause after a poll to the time that the poll took. It limits the load on a large cluster.
 """
 
 

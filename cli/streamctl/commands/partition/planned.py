@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class PlannedMove:
-    """The move of one partition. `size_bytes` is the amount to copy, or None if it is unknown."""
+    """The reassignment of one partition. `size_bytes` is the amount to copy, or None if it is unknown."""
 
     outcome: ReassignmentOutcome
     size_bytes: int | None
@@ -77,7 +77,10 @@ async def planned(cluster: Cluster, outcomes: Sequence[ReassignmentOutcome]) -> 
 async def resize(
     cluster: Cluster, topic: str, replication_factor: int, *, validate_only: bool
 ) -> list[PlannedMove]:
-    """Change a topic's replication factor. With `validate_only`, only the first 1000 moves are planned."""
+    """Change a topic's replication factor, and return the replica moves that this requires.
+
+    With `validate_only`, nothing is changed, and at most 1000 moves are returned.
+    """
     outcomes = await all_outcomes(
         lambda: cluster.admin.set_replication_factor(topic, replication_factor, validate_only=validate_only),
         validate_only=validate_only,
@@ -88,9 +91,9 @@ async def resize(
 async def all_outcomes(
     ask: Callable[[], Awaitable[Sequence[ReassignmentOutcome]]], *, validate_only: bool
 ) -> list[ReassignmentOutcome]:
-    """Call `ask` repeatedly to reassign partitions, and return each partition's final outcome.
+    """Repeat the reassignment request `ask` until it has covered all partitions, and return their outcomes.
 
-    Each call moves at most 1000 partitions. With `validate_only`, there is only one call.
+    One request handles at most 1000 partitions. With `validate_only`, only one request is made.
     """
     # A failed move is reported again in every response, so outcomes are keyed by partition.
     outcomes: dict[tuple[str, int], ReassignmentOutcome] = {}
@@ -143,8 +146,10 @@ def plan_summary(moves: Sequence[PlannedMove], *, is_dry: bool) -> str:
 
 
 def check_plan(moves: Sequence[PlannedMove], *, only_final: bool = False) -> None:
-    """Raise CommandError if the cluster rejected any of these partition moves. If `only_final` is set,
-    rejections with a retriable error are ignored."""
+    """Raise CommandError if the cluster rejected any of these partition moves.
+
+    With `only_final`, rejections with a retriable error are ignored.
+    """
     failed = [move for move in moves if move.is_final or (move.error is not None and not only_final)]
     if failed:
         first = failed[0].outcome

@@ -66,8 +66,10 @@ def by_partition(targets: Iterable[tuple[tuple[str, int], Target]]) -> dict[tupl
 
 
 def read_plan(path: Path) -> Sequence[tuple[tuple[str, int], Target]]:
-    """Read Kafka's format: {"partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2, 3]}, ...]},
-    where "log_dirs" may name a directory for each replica, or "any". Raises UsageError.
+    """Read a plan file in the JSON format of kafka-reassign-partitions.sh. Raises UsageError.
+
+    The format is {"partitions": [{"topic": "t", "partition": 0, "replicas": [1, 2, 3]}, ...]}. An optional
+    "log_dirs" field names a directory, or "any", for each replica.
     """
     try:
         plan = json.loads(path.read_bytes())  # detects UTF-8, UTF-16 and UTF-32

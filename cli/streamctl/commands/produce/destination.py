@@ -1,4 +1,4 @@
-"""Determines the topic and partition of each record, and reports those that do not exist."""
+"""Determines the topic and partition of each record that `produce` sends, and checks that they exist."""
 
 from __future__ import annotations
 
@@ -56,12 +56,12 @@ class Destination:
         self._refusals: dict[Target, Refusal] = {}
 
     def check(self, count: int) -> None:
-        """Raise CommandError if the partition given on the command line is not among the topic's `count`."""
+        """Raise CommandError if a topic of `count` partitions lacks the partition given with -p."""
         if self._partition is not None and self._partition >= count:
             raise CommandError(_too_few(self._topic, self._partition, count), ExitCode.NOT_FOUND)
 
     def sole_target(self, rows: Rows) -> Target | None:
-        """Return the topic and partition that all rows go to, or None if each row names its own."""
+        """Return the topic and partition for all of `rows`, or None if records may name their own."""
         if self._topic is None or (self._partition is None and rows.partitions is not None):
             return None
         return Target(self._topic, self._partition)
@@ -134,7 +134,7 @@ def targets_of(rows: Rows, topic: str | None, partition: int | None) -> list[Tar
 
 def group_by_target(targets: Sequence[Target], indexes: Iterable[int]) -> list[tuple[Target, list[int]]]:
     """Group the records at `indexes` by topic and partition, preserving the order within each partition."""
-    # A record without a partition could land in any, so it must not pass a record that names one.
+    # A record without a partition may go to any, so it must not be reordered with records that name one.
     sent: list[tuple[Target, list[int]]] = []
     for _, run in groupby(indexes, key=lambda index: targets[index].partition is None):
         by_target: dict[Target, list[int]] = {}

@@ -81,8 +81,9 @@ class ProduceOptions:
             note(f"-K splits each line at its first '{text}'; to give all records that key, use -k {text}")
 
     def destination(self, find: Callable[[str], Awaitable[object]]) -> Destination:
-        """Return the `Destination` that routes records as the options specify. `find` looks up a topic, and
-        raises CommandError if it does not exist.
+        """Return the `Destination` that routes records as the options specify.
+
+        `find` looks up a topic, and raises CommandError if it does not exist.
         """
         from streamctl.commands.produce.destination import Destination
 

@@ -1,4 +1,4 @@
-"""Reads the input of `produce` while earlier records are in flight, and counts the outcomes."""
+"""Sends the input of `produce` as records, reading ahead while earlier records await acknowledgement."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from streamctl.ui.output import note
 from streamkeep import Deliveries, Producer, StreamkeepError
 from streamkeep.errors import BatchTooLargeError, InvalidTimestampError
 
-# The limit on pieces of input in flight. The producer's own buffer bounds their size in bytes.
+# The limit on queued sends that await acknowledgement. The producer's buffer bounds their size in bytes.
 MAX_UNSETTLED = 64
 LEAVE_TIMEOUT_MS = 500
 SKIP = "use --skip-bad-lines to skip it"
@@ -179,7 +179,7 @@ class RecordSender:
         return f"{self._reader.noun} {number}: {text}"
 
     def _report_bad_line(self, text: str, hint: str | None = None, code: int = ExitCode.FAILED) -> None:
-        """Report a bad line. Raises CommandError with a hint, unless bad lines are skipped."""
+        """Raise CommandError for an invalid input line or, with --skip-bad-lines, count and report it."""
         if not self._skip_bad:
             if hint is None:
                 hint = SKIP if self._reader.noun == "line" else ""

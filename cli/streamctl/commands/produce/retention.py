@@ -1,5 +1,7 @@
-"""Warns about records that are older than their topic's retention. This happens when a copy keeps the
-original timestamps, or when a timestamp is in seconds and so falls in 1970.
+"""Warns when `produce` sends records whose timestamps are older than their topic's retention period.
+
+This happens when a topic is copied with its original timestamps, or when timestamps are given in seconds
+instead of milliseconds and so fall in 1970.
 """
 
 from __future__ import annotations
@@ -53,8 +55,7 @@ class RetentionWatch:
         self._retention_ms[topic.name] = retention_ms(topic)
 
     def warning(self, topic: str, rows: Rows) -> str | None:
-        """Return a warning if `rows` have timestamps so old that `topic` would soon delete them, else
-        None."""
+        """Return a warning if `rows` have timestamps so old that `topic` would soon delete them, or None."""
         if rows.timestamps_ms is None:
             return None
         if not self._has_asked and (question := _unit_question(rows, rows.timestamps_ms)):

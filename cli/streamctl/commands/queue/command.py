@@ -38,7 +38,7 @@ until_option = click.option(
     "--until",
     type=click.IntRange(0, 2**63 - 1),
     metavar="OFFSET",
-    help="Only the letters before this offset.",
+    help="Only the dead letters before this offset.",
 )
 
 
@@ -173,7 +173,7 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
 @cluster_options
 @pass_invocation
 def pause(invocation: Invocation, /, *, name: str) -> None:
-    """Stop handing out jobs. Jobs that workers already hold run to completion."""
+    """Stop delivering jobs to workers. Jobs that workers already hold run to completion."""
     from streamctl.connection import ask
 
     ask(invocation, lambda cluster: cluster.admin.pause_queue(name))
@@ -185,7 +185,7 @@ def pause(invocation: Invocation, /, *, name: str) -> None:
 @cluster_options
 @pass_invocation
 def resume(invocation: Invocation, /, *, name: str) -> None:
-    """Hand out the jobs of a paused queue again."""
+    """Resume delivering the jobs of a paused queue."""
     from streamctl.connection import ask
 
     ask(invocation, lambda cluster: cluster.admin.resume_queue(name))
@@ -209,7 +209,7 @@ def delete(invocation: Invocation, /, *, name: str, yes: bool) -> None:
 @queue.command()
 @name_argument
 @click.option(
-    "--limit", type=click.IntRange(min=1), default=100, show_default=True, help="The most letters to list."
+    "--limit", type=click.IntRange(min=1), default=100, show_default=True, help="List at most this many."
 )
 @cluster_options
 @pass_invocation

@@ -1,4 +1,4 @@
-"""Runs a command for each job of a queue."""
+"""Implements `streamctl queue work`, which runs an external command for each job of a work queue."""
 
 from __future__ import annotations
 
@@ -31,8 +31,9 @@ async def work(consumer: QueueConsumer[bytes, bytes], command: Sequence[str], co
 
 
 async def _run_command(command: Sequence[str], job: Job[bytes, bytes]) -> None:
-    """Run the command for one job, in a new process session so that the terminal's Ctrl-C does not kill
-    it.
+    """Run the command with the job's value on stdin. Raises Retry unless it exits with 0.
+
+    The command runs in a new process session, so that Ctrl-C in the terminal does not kill it.
     """
     process = await asyncio.create_subprocess_exec(
         *command, stdin=asyncio.subprocess.PIPE, env=_environment(job), start_new_session=True

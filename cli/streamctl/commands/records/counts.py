@@ -21,7 +21,10 @@ Span = tuple[int, int]
 async def count_records(
     cluster: Cluster, names: Sequence[str], first: Position, last: Position
 ) -> dict[TopicPartition, tuple[int, int, int]]:
-    """Return the start offset, end offset and record count of the named partitions, or of all."""
+    """Count the records from `first` up to `last` in the named partitions, or in all if `names` is empty.
+
+    Returns each partition's start offset, end offset and record count.
+    """
     wanted = await named_partitions(cluster, names)
     starts = known_offsets(await find_offsets(cluster, wanted, first, isolation="read_committed"))
     stops = known_offsets(await find_offsets(cluster, wanted, last, isolation="read_committed"))

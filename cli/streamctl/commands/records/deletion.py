@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Deletion:
-    """The records of one partition from `from_offset` up to, not including, `before_offset`."""
+    """The records to delete in one partition: from `from_offset` up to `before_offset` (exclusive)."""
 
     topic_partition: TopicPartition
     from_offset: int
@@ -59,7 +59,10 @@ async def plan_deletions(cluster: Cluster, names: Sequence[str], before: Positio
 
 
 async def apply_deletions(cluster: Cluster, planned: Sequence[Deletion]) -> list[Deletion]:
-    """Delete the records, and return the plan with the new log starts. Raises CommandError on failure."""
+    """Delete the planned records. Raises CommandError if that fails in any partition.
+
+    Returns the deletions with `before_offset` set to each partition's new log start offset.
+    """
     wanted = [each for each in planned if each.records]
     results = await cluster.admin.delete_records(
         {each.topic_partition: each.before_offset for each in wanted}

@@ -1,4 +1,4 @@
-"""Finds an application: in the user's code by `module:variable`, or in the cluster by its name."""
+"""Finds a Streams application: in the user's code by `module:variable`, or in the cluster by its name."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def require_streams() -> None:
 
 
 def is_program(target: str) -> bool:
-    """Return whether the target names code, rather than an application in the cluster."""
+    """Return whether `target` names Python code (`module:variable` or a .py file), not an app name."""
     return ":" in target or target.endswith(".py")
 
 

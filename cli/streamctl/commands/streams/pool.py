@@ -1,8 +1,8 @@
 """Runs a Streams application in several child processes. This module is also their main program.
 
 A child that is killed is replaced, but a child that fails with an error stops them all. The parent sends each
-child a `Job`, and the child sends `Report`s back. When the parent stops or dies, the child reads end of file,
-commits and exits.
+child a `Job` over a pipe, and the child sends `Report`s back. When the parent stops or dies, the child sees
+the pipe close, commits and exits.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs an application in this process, with signal handling and a progress line."""
+"""Runs a Streams application in this process, with signal handling and a progress line."""
 
 from __future__ import annotations
 
@@ -35,9 +35,7 @@ class Job:
     is_debug: bool
 
     def run(self, app: App) -> Metrics:
-        """Run the application and return its metrics. If one of the user's functions raises, print its
-        traceback.
-        """
+        """Run the application and return its metrics. If the user's code raises, print its traceback too."""
         try:
             with showing_sdk_warnings(is_debug=self.is_debug):
                 return app.run(
@@ -53,8 +51,9 @@ class Job:
 
 @contextmanager
 def stopping_on_signals(stop: Callable[[], None]) -> Iterator[list[int]]:
-    """Call `stop` on the first Ctrl-C or similar signal, and raise KeyboardInterrupt on the second. Yields
-    the list of signals received.
+    """Call `stop` on the first Ctrl-C or similar signal, and raise KeyboardInterrupt on the second.
+
+    Yields a list to which the number of the first signal is added.
     """
     received: list[int] = []
 
@@ -72,7 +71,7 @@ def stopping_on_signals(stop: Callable[[], None]) -> Iterator[list[int]]:
 
 @contextmanager
 def progress_line(metrics: Callable[[], Metrics]) -> Iterator[None]:
-    """Keeps one line on stderr up to date, if that is a terminal."""
+    """Show the application's metrics on one line of stderr while the block runs, if stderr is a terminal."""
     if not is_colourful(sys.stderr):
         yield
         return

@@ -15,11 +15,11 @@ from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo, TopicListing, TopicOutcome
 
 _MAX_NAMES_IN_PROMPT = 10
-"""The maximum number of names in the prompt. --dry-run lists all of them."""
+"""The maximum number of topic names in the confirmation prompt of `topic delete`."""
 
 
 class TopicChanges(NamedTuple):
-    """The requested changes. None or an empty value means no change."""
+    """The changes that `topic alter` was asked to make. None or an empty value means no change."""
 
     settings: Mapping[str, str]
     unset: tuple[str, ...]
@@ -61,7 +61,10 @@ async def change_topic(cluster: Cluster, name: str, changes: TopicChanges, *, va
 
 
 def differences(before: TopicInfo, changes: TopicChanges) -> list[str]:
-    """Describe the settings and partition count that change. Settings unknown to this version are omitted."""
+    """Describe each setting or partition count that changes, as in `retention_ms 7d -> 1d`.
+
+    Settings that this version of streamctl does not know are omitted.
+    """
     names = sorted({*changes.settings, *changes.unset})
     changed = []
     for setting in [TOPIC_SETTINGS[name] for name in names if name in TOPIC_SETTINGS]:
@@ -126,7 +129,7 @@ def deletion_table(topics: Sequence[TopicListing]) -> Table:
 
 
 def check_deleted(outcomes: Sequence[TopicOutcome]) -> None:
-    """Raise an error if any topic could not be deleted. The others remain deleted."""
+    """Raise an error if any of the topics could not be deleted. The successful deletions are not undone."""
     failed = [outcome for outcome in outcomes if outcome.HasField("error")]
     if not failed:
         return

@@ -38,9 +38,7 @@ _HIDDEN = f"Some transactions are open whose IDs may be hidden by ACLs. {_NEEDED
 
 
 class _LongNamedCommand(click.Command):
-    """A command whose usage line wraps between words on a narrow terminal. click itself never wraps a
-    command's path.
-    """
+    """A command whose usage line can wrap inside its long name on a narrow terminal, unlike click's."""
 
     def format_usage(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         program, _, path = ctx.command_path.partition(" ")
@@ -105,7 +103,7 @@ def describe(invocation: Invocation, /, *, name: str, watch_s: float | None) -> 
     metavar="SECONDS",
     default=10,
     show_default=True,
-    help="Also show transactions that a host still tracks, if they have been open for this long.",
+    help="Also show transactions that a broker is coordinating, if they have been open for this long.",
 )
 @cluster_options
 @pass_invocation
@@ -145,7 +143,7 @@ def find_hanging(invocation: Invocation, /, *, names: tuple[str, ...], older_tha
     "--hanging",
     metavar="TOPIC[:PARTITION]",
     shell_complete=completion.partitions,
-    help="Instead of an ID: abort the transactions there that no transaction host tracks.",
+    help="Instead of an ID: abort the transactions there that no broker is coordinating.",
 )
 @yes_option
 @dry_run_option
@@ -228,8 +226,10 @@ def _abort_hanging(invocation: Invocation, where: str, *, yes: bool, dry_run: bo
 
 
 async def _find_open(cluster: Cluster, names: tuple[str, ...]) -> list[OpenTransaction]:
-    """Return the open transactions in the named partitions. If none are named, search all partitions that
-    have a leader, so that an offline partition does not make the whole search fail.
+    """Return the open transactions in the named partitions.
+
+    If none are named, all partitions that have a leader are searched. Offline partitions are skipped with a
+    warning, so that they do not make the whole search fail.
     """
     from streamctl.selection.partition_offsets import named_partitions
 

@@ -1,4 +1,4 @@
-"""ACLs, users and quotas, and a form that asks the cluster whether a principal may do something."""
+"""The console's page for ACLs, users and quotas, with forms to add, remove and check access rules."""
 
 from __future__ import annotations
 

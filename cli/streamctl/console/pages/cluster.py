@@ -1,4 +1,4 @@
-"""Brokers by rack, their disks, replica moves, and the quorum of coordinators."""
+"""The console's page for brokers, their log directories, reassignments and the quorum of coordinators."""
 
 from __future__ import annotations
 

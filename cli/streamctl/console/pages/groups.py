@@ -1,4 +1,4 @@
-"""Consumer groups: their lag and its causes, and resetting and deleting them."""
+"""The console's pages for consumer groups: explain their lag, reset their offsets, and delete them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The mirror links that copy into this cluster. Switchover and failover are left to the command line."""
+"""The console's read-only pages for the mirror links that copy topics into this cluster.
+
+Switchover and failover are available only on the command line.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The overview, the search box that jumps to any page, and the status that every page polls."""
+"""The console's overview page, its search box for pages, topics and groups, and its connection indicator."""
 
 from __future__ import annotations
 
@@ -58,8 +58,10 @@ def _charts(visit: Visit, snapshot: Snapshot) -> list[Chart]:
 
 @section.route("GET", "/status")
 async def status(visit: Visit) -> Response:
-    """Render the indicator that shows whether the cluster is reachable. Pages that do not refresh their own
-    content poll this, so that they still show an outage."""
+    """Render the indicator that shows whether the cluster is reachable.
+
+    Pages that do not refresh their own content poll this route, so that they still show an outage.
+    """
     return HTMLResponse(visit.render("parts/status.html", outage=sampler_outage(visit)))
 
 

@@ -1,4 +1,4 @@
-"""Work queues: their jobs, workers and dead letters, and pausing and redriving them."""
+"""The console's pages for work queues: show jobs and workers, pause queues, and redeliver dead letters."""
 
 from __future__ import annotations
 

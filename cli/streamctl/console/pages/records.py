@@ -1,4 +1,4 @@
-"""A topic's records: browsing, searching, following, producing and downloading them."""
+"""The console's pages for browsing, searching, tailing, producing and downloading a topic's records."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _TIMEOUT_S = 10.0
 
 @section.page("/topics/{topic}", "records.html")
 async def records(visit: Visit) -> Values:
-    """Show the newest records. For a search or a live view, the page then requests them as a stream."""
+    """Show a topic's newest records. The results of a search or a live view are streamed in later."""
     info, query = await visit.cluster.topic(visit.topic), _query(visit, follow=bool(visit.text("live")))
     found, failure = Found([]), ""
     if not query.is_search and not query.follow:
@@ -137,8 +137,10 @@ async def produce(visit: Visit) -> Done:
 
 @section.action("/topics/{topic}/resend")
 async def resend(visit: Visit) -> Done:
-    """Produce a copy of a record to the topic that the user chose. If that is the record's own topic, the
-    copy goes to the same partition."""
+    """Produce a copy of a record to the topic that the user chose.
+
+    If that is the record's own topic, the copy goes to the same partition.
+    """
     record, target = await _record(visit), visit.required("destination")
     partition = record.partition if target == record.topic else None
     return await _send(visit, target, record.key, record.value, list(record.headers), partition=partition)

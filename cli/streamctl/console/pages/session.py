@@ -1,4 +1,4 @@
-"""Logging in and out."""
+"""The console's routes for logging in, with credentials or a one-time link, and for logging out."""
 
 from __future__ import annotations
 
@@ -98,9 +98,7 @@ def _form(visit: Visit, status: int, message: str = "") -> Response:
 
 
 def _next_url(visit: Visit) -> str:
-    """Return the URL to open after login: the one that the user asked for, unless it may lead to another
-    site.
-    """
+    """Return the URL to open after login: the `next` parameter, or "/" if that could lead to another site."""
     wanted = visit.text("next")
     return wanted if _LOCAL_URL.fullmatch(wanted) else "/"
 

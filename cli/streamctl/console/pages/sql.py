@@ -1,4 +1,4 @@
-"""SQL over topics. Each query runs in a restricted child process with its user's credentials."""
+"""The console's SQL page. Each query runs in a restricted child process with the user's credentials."""
 
 from __future__ import annotations
 

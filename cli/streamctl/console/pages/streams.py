@@ -1,4 +1,4 @@
-"""Streams applications, each with its topology and the lag on its inputs."""
+"""The console's pages for Streams applications, which show each one's topology and the lag on its inputs."""
 
 from __future__ import annotations
 

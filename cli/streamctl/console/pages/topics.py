@@ -1,4 +1,4 @@
-"""The list of topics, and a topic's partitions, groups and settings."""
+"""The console's pages for listing and changing topics, and for a topic's partitions, groups and settings."""
 
 from __future__ import annotations
 

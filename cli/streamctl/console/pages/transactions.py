@@ -1,4 +1,4 @@
-"""Open transactions, the partitions that they hold back, and aborting them."""
+"""The console's page for viewing and aborting open transactions, which block read-committed consumers."""
 
 from __future__ import annotations
 

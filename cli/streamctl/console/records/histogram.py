@@ -27,9 +27,10 @@ _STEPS_S = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1_800, 3_600, 7_200, 10
 
 
 async def records_over_time(cluster: Cluster, topic: TopicInfo, offsets: str) -> Chart | None:
-    """Chart the retained records, or those in a range of times. Returns None if there are none.
+    """Return a bar chart of the topic's records by timestamp, or None if there are no records to chart.
 
-    The bars count offsets, so they are approximate after compaction or with unordered timestamps.
+    `offsets` is a range in the syntax of `consume -O`, and limits the chart if its bounds are times. The bars
+    count offsets, so they are approximate after compaction or with unordered timestamps.
     """
     led = [TopicPartition(topic.name, each.partition) for each in topic.partitions if each.leader]
     found = await find_offsets(cluster, led)

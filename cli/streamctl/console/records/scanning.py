@@ -82,9 +82,10 @@ class Found(Struct):
 
 
 def run(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]:
-    """Search for records in this process.
+    """Run a record query in this process, and yield its results so far at intervals.
 
-    A user's regular expression could block the process forever, so such queries use `search.run_isolated`.
+    A query with a regular expression could block the process forever, so run those with `search.run_isolated`
+    instead.
     """
     return (_follow if query.follow else _scan)(cluster, query)
 
@@ -219,8 +220,7 @@ async def _scan(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]:
 
 
 async def _follow(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]:
-    """Follow the topic, and at fixed intervals yield an update with the matching records that have arrived
-    since the last one. An update may be empty."""
+    """Tail the topic, and at fixed intervals yield the matching records that have arrived, if any."""
     matcher, clock = _matcher(query), cluster.client.clock
     partitions, notes = await _partitions(cluster, query)
     examined = skipped = shown = 0
@@ -229,7 +229,8 @@ async def _follow(cluster: Cluster, query: Query) -> AsyncGenerator[Found, None]
         await consumer.assign(await consumer.end_offsets(partitions))
         yield Found([], notes=notes)
         while True:
-            rows: deque[Row] = deque(maxlen=TAIL_RECORDS_PER_S - shown)  # Two updates make a second.
+            # This update and the previous one span a second, so they share the per-second limit.
+            rows: deque[Row] = deque(maxlen=TAIL_RECORDS_PER_S - shown)
             due_s = clock.monotonic() + UPDATE_INTERVAL_S
             while clock.monotonic() < due_s:
                 for batch in await consumer.next_batches():

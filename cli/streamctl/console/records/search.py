@@ -1,7 +1,7 @@
 """Searches records in a child process, because a user's regular expression can backtrack forever.
 
-The child receives one job, and sends its progress or an error message. It has an almost empty environment, a
-memory limit, and only the credentials of the user who searches.
+The child receives one query, and sends back its results so far or an error message. It has an almost empty
+environment, a memory limit, and only the credentials of the user who searches.
 """
 
 from __future__ import annotations

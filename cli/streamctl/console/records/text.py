@@ -1,5 +1,6 @@
 """Formats keys and values as text, indented JSON or a hex dump. JSON numbers keep their exact digits.
-Pure.
+
+This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -20,8 +21,7 @@ _MAX_INDENT = 24
 _TOKEN = re.compile(r'("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?|(\{\s*\}|\[\s*\]|[{}\[\],])|([^\s,\]}]+)')
 
 Token = tuple[str, str]
-"""A piece of JSON text for syntax highlighting: its kind (name, string, literal, or "" for punctuation) and
-its text.
+"""A piece of text for syntax highlighting, as (kind, text). The kind is name, string, literal or "" (plain).
 """
 
 
