@@ -1,1 +1,1 @@
-"""The RPC services for clients: produce and fetch streams, offsets, producer ids and log directories."""
+"""The broker's gRPC services: produce, fetch, offsets, groups, transactions, queues and mirroring."""

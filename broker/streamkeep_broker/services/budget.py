@@ -39,7 +39,7 @@ class Budget:
         self._blocked[stream] = None
 
     def unblock(self, stream: StreamBudget) -> None:
-        """Forget a stream that no longer waits."""
+        """Remove a stream from those that are waiting for room in the broker's budget."""
         self._blocked.pop(stream, None)
 
     def allow_overdraft(self, stream: StreamBudget) -> bool:
@@ -51,9 +51,7 @@ class Budget:
         return self._overdrawing is stream
 
     def end_overdraft(self, stream: StreamBudget) -> None:
-        """End `stream`'s permission to exceed the memory limit, if it has it, so that another stream can get
-        it.
-        """
+        """Withdraw `stream`'s permission to exceed the broker's limit, if it has it, for others to use."""
         if self._overdrawing is stream:
             self._overdrawing = None
             self._wake(len(self._blocked))
@@ -114,9 +112,7 @@ class StreamBudget:
         return False
 
     def charge(self, amount: int) -> None:
-        """Count `amount` bytes against this stream's and the broker's memory limits, until they are
-        released.
-        """
+        """Count `amount` bytes against this stream's limit and the broker's, until they are released."""
         self.used_bytes += amount
         self._broker.add(amount)
 
@@ -132,7 +128,7 @@ class StreamBudget:
             self.on_room()
 
     def close(self) -> None:
-        """Release everything that the stream has charged."""
+        """Release all the bytes that are still counted for this stream, because it has ended."""
         self._broker.unblock(self)
         self._broker.add(-self.used_bytes)
         self._broker.end_overdraft(self)

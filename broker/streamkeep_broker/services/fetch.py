@@ -51,7 +51,7 @@ _SLOW_HEARTBEAT = FetchResponse(next_heartbeat_ms=round(SLOW_HEARTBEAT_S * 1_000
 
 
 class Observer(Protocol):
-    """The fetch service's metrics."""
+    """Receives the fetch service's events, to count them in the broker's metrics."""
 
     def fetched(self, size_bytes: int) -> None: ...
 
@@ -87,8 +87,9 @@ class FetchService(StreamService):
 
 
 class FetchReader:
-    """Connects one fetch subscription to its partition: forwards the partition's events and keeps the read
-    position.
+    """A fetch stream's reader of one partition.
+
+    It keeps the position in the log, and tells the stream when the partition has new records or fails.
     """
 
     __slots__ = ("cursor", "is_committed", "partition", "rack", "stream", "subscription_id")
@@ -127,10 +128,11 @@ class FetchStream:
         self._sender = ResponseSender(stream)
         self._session: FetchSession[FetchReader] = FetchSession()
         self._endings: list[FetchedPartition] = []
-        # They wait until this broker confirms that it still leads, because a newer leader may have the
-        # offset.
+        # These errors wait until this broker confirms that it still leads, because a newer leader may have
+        # the offset.
         self._past_the_end: dict[int, tuple[Partition, int, OffsetOutOfRangeError]] = {}
-        """Offset-out-of-range errors that have not been sent yet, by subscription id."""
+        """The errors for fetch offsets beyond the high watermark that have not been sent, by subscription id.
+        """
         self._to_write = AutoResetEvent()
         self._endings_sent = AutoResetEvent()
         self._reading = True
@@ -139,7 +141,7 @@ class FetchStream:
         self._may_slow_down = False
         self._is_slow = False
         access = service.access
-        is_checked = access.is_enforcing and not stream.info.is_broker  # Brokers fetch for their queues.
+        is_checked = access.is_enforcing and not stream.info.is_broker  # Brokers fetch for work queues.
         self._caller = access.caller(stream.info, FETCH.path) if is_checked else None
         self._checked_by = access.policy.authorizer()
         self._throttle = StreamThrottle(access.throttling, stream.info, FETCH_BYTES)
@@ -214,7 +216,7 @@ class FetchStream:
             await self._refuse_past_the_end()
 
     async def _refuse_past_the_end(self) -> None:
-        """Send the pending errors for fetch offsets beyond the log end, after confirming leadership.
+        """Send the pending errors for fetch offsets beyond the high watermark, after confirming leadership.
 
         An out-of-range error makes a consumer reset its position. A deposed leader must not send one, because
         the offset may be valid on the new leader.
@@ -264,8 +266,7 @@ class FetchStream:
     # --- responses ---
 
     async def _write(self) -> None:
-        """Send responses until the broker closes, or the client has half-closed and received all available
-        data."""
+        """Send responses until the broker closes, or a half-closed client has received all it can."""
         while self._service.closing is None:
             if self._endings:
                 await self._send_endings()
@@ -314,9 +315,7 @@ class FetchStream:
         self._sent_at = self._service.clock.monotonic()
 
     async def _send_endings(self) -> None:
-        """Tell the client, in a separate message, which of its partitions this stream has stopped
-        fetching.
-        """
+        """Tell the client, in a separate message, which subscriptions have ended and why."""
         # Send an object rather than bytes, so that a new leader's address in it can be rewritten for the
         # client's listener.
         endings, self._endings, self._is_slow = self._endings, [], False

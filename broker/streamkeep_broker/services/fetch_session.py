@@ -1,4 +1,4 @@
-"""Decides which partition a fetch stream reads next. Pure.
+"""Decides which partition a fetch stream reads next. This module performs no I/O.
 
 A subscription is ready to be read when it is behind the end offset for its isolation level and has credit.
 Credit is the number of bytes that the client is ready to receive.
@@ -44,7 +44,7 @@ class Subscription(StreamSubscription, Generic[S]):
 
 
 class FetchSession(SubscriptionQueue[Subscription[S]]):
-    """The subscriptions of one stream."""
+    """The partitions that one fetch stream subscribes to, with a queue of those that are ready to be read."""
 
     def __init__(self) -> None:
         super().__init__(MAX_SUBSCRIPTIONS)
@@ -58,9 +58,9 @@ class FetchSession(SubscriptionQueue[Subscription[S]]):
         return subscription
 
     def credit(self, subscription_id: int, amount: int) -> None:
-        """Allow `amount` more bytes to be sent.
+        """Allow `amount` more bytes to be sent for a subscription.
 
-        This is ignored if the subscription has ended, which the client may not know.
+        An unknown subscription is ignored, because the client may not have learned yet that it has ended.
         """
         if amount < 0:
             raise InvalidRequestError(

@@ -47,7 +47,7 @@ MAX_LISTED = 10_000
 
 
 class GroupsService:
-    """Serves the groups that this broker hosts."""
+    """Handles the RPCs for the consumer groups that this broker coordinates."""
 
     def __init__(self, host: GroupHost, throttling: Throttling) -> None:
         self._host = host
@@ -90,7 +90,7 @@ class GroupsService:
     # --- offsets ---
 
     async def commit_offsets(self, request: CommitOffsetsRequest, _call: CallInfo) -> CommitOffsetsResponse:
-        """Commit offsets for a consumer without a session, or for an operator."""
+        """Commit offsets for a client that has no member stream, such as an admin client."""
         _check_size(
             "partitions", sum(len(topic.partitions) for topic in request.topics), MAX_PARTITIONS_PER_REQUEST
         )

@@ -1,4 +1,4 @@
-"""Assembles the group host and the transaction host with their internal topics and services."""
+"""Assembles the broker's group and transaction coordinators, with their internal topics and RPC services."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ class Hosts:
         ).service()
 
     def background_work(self) -> list[Coroutine[Any, Any, None]]:
-        """Return the coroutines to run once the broker is unfenced."""
+        """Return the background coroutines, which the caller runs once the broker is unfenced."""
         return [
             self.groups.run(),
             self.transactions.run(),

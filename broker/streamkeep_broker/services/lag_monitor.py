@@ -1,4 +1,4 @@
-"""Measures the lag of the groups that this broker hosts, by asking partition leaders for their offsets."""
+"""Measures the lag of the groups that this broker coordinates, by asking partition leaders for offsets."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _logger = logging.getLogger(__name__)
 
 
 class LagMonitor:
-    """Measures consumer lag periodically.
+    """Measures consumer lag periodically, for the broker's metrics.
 
-    It starts only when `latest` is first called, by a metrics scrape.
+    Measuring starts with the first call of `latest`, so it costs nothing unless the metrics are scraped.
     """
 
     def __init__(self, host: GroupHost, peers: Peers) -> None:
@@ -35,7 +35,7 @@ class LagMonitor:
         self._lags: list[TopicLag] = []
 
     def latest(self) -> list[tuple[str, TopicLag]]:
-        """Return the latest measurements, each with its topic's name."""
+        """Return the most recently measured lag of each group in each topic, paired with the topic's name."""
         self._is_wanted.set()
         return [(name, lag) for lag in self._lags if (name := self._host.topics.name_of(lag.topic_id))]
 
@@ -47,7 +47,7 @@ class LagMonitor:
             await self._host.clock.sleep(INTERVAL_S)
 
     async def _measure(self) -> None:
-        """Measure the lag of every group that this broker hosts.
+        """Measure the lag of every group that this broker coordinates.
 
         Log end offsets are read before committed offsets, so that a commit in between cannot inflate the lag.
         """

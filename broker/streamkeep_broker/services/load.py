@@ -1,4 +1,4 @@
-"""DescribeLoad: whether the broker has more work than it can keep up with."""
+"""The DescribeLoad RPC, which reports whether the broker has more work than it can keep up with."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ LATE_S = 0.1
 
 
 class LoadService:
-    """Judges the broker's load from regular samples. A single stall or burst is not overload."""
+    """Decides from regular samples whether the broker is overloaded.
+
+    It is overloaded if, in more than half of the recent samples, its event loop was late or it was delaying
+    producers. A single stall or burst therefore does not count.
+    """
 
     def __init__(self) -> None:
         self._lags_s: deque[float] = deque(maxlen=SAMPLES)

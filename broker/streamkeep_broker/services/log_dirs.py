@@ -1,4 +1,4 @@
-"""DescribeLogDirs: the state and contents of the log directories."""
+"""The DescribeLogDirs RPC, which reports the state and contents of the broker's log directories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from streamkeep_proto.v1.broker_pb2 import (
 
 
 class LogDirsService:
-    """Describes directories and the logs in them."""
+    """Describes the broker's log directories and the partition replicas in them."""
 
     def __init__(self, *, logs: LogManager) -> None:
         self._logs = logs

@@ -107,7 +107,7 @@ class MemberSession:
                 await self._has_responses.wait()
                 continue
             response = self._responses.popleft()
-            if response.ended.HasField("error"):  # The image may name the new leader by now.
+            if response.ended.HasField("error"):  # The metadata may name the new leader by now.
                 self._host.add_leader_hint(self._group, response.ended.error)
             await self._sender.send(response)
 
@@ -115,7 +115,7 @@ class MemberSession:
 
     async def _read(self) -> None:
         while (request := await self._stream.receive()) is not None:
-            if self._is_over:  # the host has ended the session in the meantime
+            if self._is_over:  # the coordinator has ended the session in the meantime
                 return
             must_wait = self._deferred or (_is_charged(request) and self._throttle.delay_s())
             if not self._attempt(self._defer if must_wait else self._handle, request):
@@ -134,7 +134,7 @@ class MemberSession:
         except StreamkeepError as error:
             if self._shard is None:
                 self.end(error)
-            else:  # A refusal can end the member's program, so it must not come from a deposed host.
+            else:  # An error can stop the application, so it must not come from a deposed coordinator.
                 self._shard.store.confirm_leadership()
                 self._shard.store.when_stored(partial(self.end, error), self.end)
             return False
@@ -150,7 +150,7 @@ class MemberSession:
             self._deferred.append(request)
             self._deferred_bytes += size_bytes
             self._was_deferred.set()
-            self.send(MemberResponse())  # A client that gets no response looks for another host.
+            self.send(MemberResponse())  # Without a response, the client would seek another coordinator.
 
     async def _serve_deferred(self) -> None:
         """Serve the requests that were delayed by throttling, as the quota allows, until the session ends."""
@@ -226,7 +226,8 @@ class MemberSession:
     def _send_commit_result(self, commit: SessionCommit, failures: Sequence[CommitFailure]) -> None:
         for failure in failures:
             if failure.error.code in (NOT_LEADER, SHUTTING_DOWN):
-                self.end(from_proto(failure.error))  # The member sends unanswered commits to the next host.
+                # The member resends its unanswered commits to the next coordinator.
+                self.end(from_proto(failure.error))
                 return
         result = SessionCommitResult(commit_id=commit.commit_id, failures=failures)
         self.send(MemberResponse(commits=[result]))

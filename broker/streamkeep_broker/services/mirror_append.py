@@ -52,9 +52,9 @@ from streamkeep_proto.v1.mirroring_pb2 import (
 )
 
 TURN_S = 0.005
-"""How long a stream validates and appends frames before it lets other tasks run."""
+"""How long a MirrorAppend stream may validate and append batches before it lets other tasks run."""
 
-# The gap is filled with empty batches, which take 3 MiB at this limit.
+# A gap in the offsets is filled with empty batches, which take 3 MiB at this limit.
 MAX_SKIP = 1 << 32
 """The largest gap in the source cluster's offsets that one message may ask a mirror to skip."""
 
@@ -83,14 +83,10 @@ class MirrorAppendService(StreamService):
         self.clock = clock
         self.access = access
         self.writers: dict[Partition, Subscription] = {}
-        """For each mirror partition, the one session through which a mirror link may currently write to
-        it.
-        """
+        """For each mirror partition, the only subscription that may currently append to it."""
         # Minus infinity while unknown, so that the lag metric does not look small.
         self.restorable_at_s: dict[Partition, float] = {}
-        """For each mirror partition led here, the monotonic time of the newest state that a failover can
-        restore.
-        """
+        """For each mirror partition led here, the monotonic time to which a failover could restore it."""
         partitions.on_leadership.append(self._leadership_changed)
 
     def service(self) -> Service:
@@ -157,7 +153,7 @@ class MirrorStream:
         self._throttle = StreamThrottle(access.throttling, stream.info, PRODUCE_BYTES)
 
     async def run(self) -> None:
-        """Serve the stream until it ends, and then give up its subscriptions."""
+        """Serve the stream until it ends, and then remove its subscriptions."""
         try:
             await self._sender.run(self._read(), self._write())
         finally:
@@ -179,7 +175,7 @@ class MirrorStream:
             self._queue(MirrorResult(subscription=subscription.id, error=to_proto(error)))
 
     def answer(self, pending: PendingResult) -> None:
-        """Queue the response to a finished request from the process that mirrors another cluster."""
+        """Queue the result of a mirror link's request, once its replication has succeeded or failed."""
         if not self._is_open:
             return
         subscription = pending.subscription

@@ -1,4 +1,4 @@
-"""ListOffsets and DeleteRecords. Only leaders serve them, and each item has its own outcome."""
+"""The ListOffsets and DeleteRecords RPCs. Only leaders serve them, and each partition has its own result."""
 
 from __future__ import annotations
 
@@ -68,8 +68,8 @@ class OffsetsService:
 
         The offsets cover everything that was acknowledged before the call.
         """
-        # That requires confirming leadership. The log start offset is exempt, because a stale one is only too
-        # low, and cannot make a consumer skip records.
+        # Leadership is confirmed after the lookups, so that a deposed leader cannot answer. The log start
+        # offset is exempt, because a stale one is only too low, and cannot make a consumer skip records.
         _check_size(len(request.partitions))
         response = ListOffsetsResponse(leadership_unconfirmed=self._is_in_doubt(), linearizable=True)
         answered: list[tuple[ListedOffset, Partition, int]] = []
@@ -87,7 +87,7 @@ class OffsetsService:
         return response
 
     async def delete_records(self, request: DeleteRecordsRequest, _call: CallInfo) -> DeleteRecordsResponse:
-        """Advance the log starts in request order, and wait for the in-sync replicas to follow."""
+        """Advance each partition's log start offset, and wait for its in-sync replicas to do the same."""
         _check_size(len(request.partitions))
         deleted = await _delete_records(self._partitions, request.partitions, timeout_ms=request.timeout_ms)
         return DeleteRecordsResponse(partitions=deleted)

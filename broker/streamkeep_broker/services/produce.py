@@ -42,12 +42,11 @@ from streamkeep_proto.v1.broker_pb2 import (
 
 TURN_S = 0.01
 """The time that all produce streams together may spend appending before they yield to other tasks."""
-# The pause holds up its own stream and other streams' slow appends. Sending responses takes several event
-# loop iterations. The largest allowed compressed batch takes about 200 ms to append.
+# The largest allowed compressed batch takes about 200 ms to append, and sending responses takes several event
+# loop iterations. The pause after a long append delays that stream, and the slow appends of other streams.
 LONG_S = 0.05
-"""An append that takes this long is followed by an equally long pause, so that responses can be sent."""
-# Consistently quick producers bypass the queue for slow appends. The limit is low because a hundred of them
-# may each append in the same event loop iteration.
+"""An append that takes at least this long is followed by an equal pause, so that responses can be sent."""
+# This limit is low because a hundred quick producers may each append in the same event loop iteration.
 QUICK_S = 0.002
 """The longest that appending a compressed or large batch may take to count as quick."""
 QUICK_APPENDS = 10
@@ -101,9 +100,7 @@ class ProduceService(StreamService):
         self.hosts = hosts
         self._slow_appends = asyncio.Lock()
         self.delayed_streams = 0
-        """The number of produce streams that are paused because their batches are waiting too long for
-        replication.
-        """
+        """The number of produce streams that are paused because replication is falling behind."""
         self._busy_s = 0.0
         self._turn_is_open = asyncio.Event()
         self._turn_is_open.set()
@@ -208,7 +205,10 @@ class ProduceWindow:
 
 
 class PendingResult(PendingAppend):
-    """A produced batch whose result has not been queued for sending to the producer yet."""
+    """A produced batch, from its arrival until its result is sent to the producer.
+
+    `charge` is the number of bytes that it counts against the limit on in-flight bytes.
+    """
 
     __slots__ = ("charge", "partition", "received_at", "request_id", "stream", "topic_id")
 

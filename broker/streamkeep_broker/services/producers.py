@@ -1,5 +1,4 @@
-"""InitProducer, which issues producer ids from blocks that the active coordinator allocates, and
-DescribeProducers, which lists a partition's known producers."""
+"""The InitProducer and DescribeProducers RPCs, which issue producer ids and list a partition's producers."""
 
 from __future__ import annotations
 
@@ -25,7 +24,7 @@ from streamkeep_proto.v1.broker_pb2 import (
 )
 
 MAX_PRODUCERS = 10_000
-"""The maximum number of producers in one response."""
+"""The maximum number of producers in a DescribeProducers response. Those that wrote last are listed."""
 
 AllocateBlock = Callable[[], Awaitable[range]]
 
@@ -56,9 +55,10 @@ class ProducersService:
             _logger.info("could not prefetch producer ids: %s", error)
 
     def image_changed(self, image: ClusterImage) -> None:
-        """Discard this broker's unused producer ids if the cluster has moved on to a range of its own.
+        """Discard this broker's unused producer ids if the cluster has switched to its own range of ids.
 
-        Another cluster may have issued the same ids as the earlier range.
+        Before that switch, every cluster issues the same ids, which could collide after a failover between
+        clusters.
         """
         if self._block.start < OWN_PRODUCER_IDS.start <= image.next_producer_id:
             self._block = range(0)

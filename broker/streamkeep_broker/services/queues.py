@@ -17,7 +17,7 @@ from streamkeep_proto.v1.queues_pb2 import (
 
 
 class QueuesService:
-    """Serves the queues that this broker hosts."""
+    """Handles the administrative RPCs for the work queues that this broker coordinates."""
 
     def __init__(self, host: GroupHost) -> None:
         self._host = host

@@ -47,9 +47,7 @@ class ReplicaHashesService:
         response = HashReplicasResponse()
         for item in request.replicas:
             response.replicas.append(await self._hash(item))
-            await asyncio.sleep(
-                0
-            )  # short and cached ranges are hashed without waiting, so give other tasks a turn
+            await asyncio.sleep(0)  # hashing a short or cached range never yields to other tasks
         return response
 
     async def _hash(self, item: HashReplica) -> ReplicaHash:
@@ -86,7 +84,7 @@ class ReplicaHashesService:
 async def _hashed(partition: Partition, item: HashReplica) -> HashedFrames:
     """Hash the requested range of a replica's log.
 
-    A read error marks the replica as damaged, unless the log was truncated during the read.
+    A read error marks the replica as damaged, unless the log was suspended or its segments changed meanwhile.
     """
     log = partition.log
     segments = log.segments

@@ -1,7 +1,7 @@
-"""RestorePointService: takes the restore points to which a mirror can go back in a failover.
+"""RestorePointService: takes the restore points to which a mirror is rolled back in a failover.
 
-A restore point is a set of log end offsets and group offsets that splits no committed transaction.
-restore_points.proto describes the protocol.
+A restore point is a set of log end offsets and group offsets that includes each committed transaction either
+completely or not at all. restore_points.proto describes the protocol.
 """
 
 from __future__ import annotations
@@ -62,8 +62,9 @@ from streamkeep_proto.v1.restore_points_pb2 import (
 )
 
 HOLDS_MS = (250, 500, 1_000)
-"""How long transaction commits are paused in each successive attempt to take a restore point. Only an
-overloaded cluster needs more than the first attempt.
+"""How long transaction commits are paused in each successive attempt to take a restore point.
+
+Only an overloaded cluster needs more than the first attempt.
 """
 MAX_PARTITIONS = 100_000
 MAX_GROUP_PATTERNS = 1_000
@@ -119,7 +120,7 @@ class RestorePointsService:
         for hold_ms in HOLDS_MS[:-1]:
             with suppress(RestorePointUnavailableError):
                 return TakeRestorePointResponse(point=await self._attempt(request, hold_ms))
-            # After this pause every host can begin its next hold immediately, so the holds overlap.
+            # After this wait, all transaction coordinators can pause commits again at the same time.
             await self._clock.sleep(max(MIN_INTERVAL_S, hold_ms / 1000))
         return TakeRestorePointResponse(point=await self._attempt(request, HOLDS_MS[-1]))
 
@@ -180,7 +181,7 @@ class RestorePointsService:
                 list_offsets(group, (at for at in group.offsets if at[0] in topic_ids), topics)
             )
             return point
-        # A queue's committed offsets are updated only now and then, so they can lag behind a transaction.
+        # A queue's committed offsets are updated only periodically, so they can lag behind a transaction.
         state = shard.queues.find(group.name).state
         numbers = sorted(each for each in state.cursors if each != DEAD_LETTERS)
         if numbers and state.header.topic_id in topic_ids:
@@ -218,7 +219,7 @@ class _Attempt:
             groups = await self._read_groups()
             ends = await self._list(LATEST, READ_UNCOMMITTED)
         except StreamkeepError:
-            with suppress(StreamkeepError):  # The first error is the cause, and a hold also ends by itself.
+            with suppress(StreamkeepError):  # Report the first error; the pauses expire anyway.
                 await self._release(holds)
             raise
         point = RestorePoint(time_ms=self._clock.now_ms(), groups=groups, cluster_id=self._image.cluster_id)
@@ -237,10 +238,10 @@ class _Attempt:
         return point
 
     async def _hold(self, host: int, hold_ms: int, holds: dict[int, int]) -> Sequence[int]:
-        """Ask the broker `host` to pause transaction commits, and store the id for ending the pause in
-        `holds`.
+        """Ask the broker with the id `host` to pause transaction commits.
 
-        Returns the `__transaction_state` partitions whose commits that broker has paused.
+        The id that ends the pause is stored in `holds`. Returns the `__transaction_state` partitions whose
+        commits that broker has paused.
         """
         response = await self._peers.call(host, methods.HOLD_COMMITS, HoldCommitsRequest(hold_ms=hold_ms))
         raise_if_error(response.error)
@@ -270,9 +271,7 @@ class _Attempt:
     async def _list(
         self, position: OffsetPosition.ValueType, isolation: IsolationLevel.ValueType
     ) -> dict[Partition, ListedOffset]:
-        """Call ListOffsets for all partitions of the requested topics, and return the results by
-        partition.
-        """
+        """Call ListOffsets for all partitions of the requested topics, and return each one's result."""
         calls = (
             self._peers.call(
                 leader, methods.LIST_OFFSETS, ListOffsetsRequest(partitions=led, isolation=isolation)
@@ -303,9 +302,7 @@ class _Attempt:
                 yield leader, items[first : first + PARTITIONS_PER_CALL]
 
     def _hosts(self, internal_topic: str) -> list[int]:
-        """Return the brokers that lead an internal topic's partitions, or an empty list if it does not exist
-        yet.
-        """
+        """Return the ids of the brokers that lead an internal topic's partitions, if the topic exists."""
         topic = self._image.topic(internal_topic)
         return (
             [] if topic is None else sorted({_leader(topic, each) for each in range(len(topic.partitions))})

@@ -31,9 +31,9 @@ from streamkeep_proto.v1.transactions_pb2 import (
 
 
 class ParticipantsService:
-    """Adds offsets to transactions and writes transaction markers.
+    """Adds consumer offsets to transactions, and writes transaction markers to partitions and groups.
 
-    A StreamkeepError becomes the response's `error`.
+    The handlers raise StreamkeepError, which `with_error_response` turns into the response's `error`.
     """
 
     def __init__(self, *, partitions: Partitions, groups: GroupHost, hosts: HostCalls) -> None:

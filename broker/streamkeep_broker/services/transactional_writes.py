@@ -1,4 +1,4 @@
-"""A partition leader's calls to the brokers that coordinate transactions. There are two kinds.
+"""The two kinds of call that a partition leader makes to transaction coordinators.
 
 The leader adds a partition to a transaction before it appends that transaction's first batch there (KIP-890),
 so the partition is certain to get a transaction marker. If the marker arrives before the batch is appended,
@@ -64,9 +64,7 @@ class _Transaction(NamedTuple):
 class _HeldBatch(NamedTuple):
     batch: RecordBatch
     leader_epoch: int
-    """The partition's leader epoch when the batch arrived. The batch is rejected if the epoch has changed
-    since.
-    """
+    """The partition's leader epoch when the batch arrived. The batch is rejected if that has changed."""
     pending: PendingAppend
 
 
@@ -115,9 +113,7 @@ class TransactionalWrites:
         self._held[key].append(_HeldBatch(batch, partition.leader_epoch, pending))
 
     def close(self) -> None:
-        """Drop the batches that are still waiting for the transaction coordinator. The producer resends
-        them.
-        """
+        """Drop the batches that still await the transaction coordinator. The producer will resend them."""
         for task in self._tasks:
             task.cancel()
 

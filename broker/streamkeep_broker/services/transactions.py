@@ -1,6 +1,4 @@
-"""The TransactionService methods of a transaction's coordinating broker (its host), which drive the state
-machine.
-"""
+"""The TransactionService RPCs that a transaction coordinator serves. They drive its state machine."""
 
 from __future__ import annotations
 
@@ -55,7 +53,10 @@ MAX_LISTED_BYTES = 4 * MIB
 
 
 class TransactionsService:
-    """Serves transactional producers' requests. A StreamkeepError becomes the response's `error`."""
+    """Handles the RPCs that begin, extend, end and describe the transactions coordinated by this broker.
+
+    The handlers raise StreamkeepError, which `with_error_response` turns into the response's `error`.
+    """
 
     def __init__(
         self, host: TransactionHost, *, image: Callable[[], ClusterImage], max_timeout_ms: int
@@ -133,8 +134,10 @@ class TransactionsService:
         return AddToTransactionResponse(producer_epoch=record.ticket.producer_epoch)
 
     async def end(self, request: EndTransactionRequest, _call: CallInfo) -> EndTransactionResponse:
-        """End a transaction. Waits for the markers, so that the application can read what it has
-        committed."""
+        """Commit or abort a transaction.
+
+        This waits for the markers, so that the application can then read what it has committed.
+        """
         shard = self._host.find(request.transactional_id)
         record, _ = await shard.apply(request.transactional_id, partial(machine.end, request))
         await shard.wait_for_markers(request.transactional_id)
@@ -199,7 +202,7 @@ class TransactionsService:
 
 
 def transaction_service(host: TransactionsService, participants: ParticipantsService) -> Service:
-    """Return the service's methods and their handlers."""
+    """Return the TransactionService, which maps each of its RPC methods to a handler."""
     handlers: dict[UnaryMethod[Any, Any], UnaryHandler] = {
         methods.INIT_TRANSACTIONS: host.initialize,
         methods.ADD_TO_TRANSACTION: host.add,

@@ -1,4 +1,4 @@
-"""Authorizes the offsets in a commit, whether it is a unary call or part of a member session."""
+"""Authorizes the topics in an offset commit, whether it arrives as a unary call or on a member's stream."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from streamkeep_proto.v1.groups_pb2 import CommitFailure, CommitOffsetsRequest, 
 
 
 def drop_unreadable(caller: Caller, commit: CommitOffsetsRequest | SessionCommit) -> list[CommitFailure]:
-    """Remove the topics that the caller may not read from the commit, and return their failures."""
+    """Remove the topics that the caller may not read from an offset commit.
+
+    Returns an authorization failure for each partition that was removed.
+    """
     check_count(len(commit.topics))
     check_count(sum(len(topic.partitions) for topic in commit.topics))
     checked = [(topic, caller.check_topic_id(READ, topic.topic_id)) for topic in commit.topics]

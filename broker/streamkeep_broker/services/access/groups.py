@@ -53,9 +53,10 @@ def group_rules(members: Members) -> Rules:
 
 
 def visible_page(resource_type: str, items: str, name: str) -> Guard:
-    """Return an access check that removes unauthorized items from a paged listing.
+    """Return an access check that removes the items that the caller may not describe from a paged listing.
 
-    A caller that may describe the cluster sees everything, as in Kafka's ListGroups.
+    `items` names the response's list field, and `name` the field with each item's resource name. A caller
+    that may describe the cluster sees everything, as in Kafka's ListGroups.
     """
     # Pages with no visible item are skipped. Clients continue after a page's last item, so they could not get
     # past an empty page.
@@ -110,8 +111,8 @@ async def _fetch_offsets(
 def _check_fetch(caller: Caller, asked: GroupPartitions) -> Refusal:
     """Authorize fetching a group's offsets. The caller must be able to describe the group and each topic.
 
-    One unauthorized topic fails the whole request. If that topic were omitted instead, it would seem to have
-    no committed offset, and the consumer would skip or repeat records.
+    One unauthorized topic fails the fetch for the whole group. If that topic were omitted instead, it would
+    seem to have no committed offset, and the consumer would skip or repeat records.
     """
     check_count(len(asked.topics))
     if refusal := caller.check(DESCRIBE, GROUP, asked.group):

@@ -1,4 +1,4 @@
-"""Authorizes group members when they join and whenever the ACLs change."""
+"""Authorizes group members when they join, subscribe or commit, and again whenever the ACLs change."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ class Members:
         self._sessions: dict[_CheckedSession, asyncio.Timeout] = {}
 
     def check(self, caller: Caller, name: str, member_id: str, instance_id: str = "") -> Refusal:
-        """Return an error unless the caller may read the group and is the principal that joined as this
-        member.
+        """Return an error unless the caller may read the group `name` and act as the given member.
 
-        Knowing a member id proves nothing, because DescribeGroups reveals member ids.
+        An existing member can be used only by the principal that it joined as. Knowing a member id proves
+        nothing, because DescribeGroups reveals member ids.
         """
         if refusal := caller.check(READ, GROUP, name):
             return refusal
@@ -55,7 +55,7 @@ class Members:
             del self._sessions[session]
 
     def access_changed(self) -> None:
-        """End the sessions that the ACLs no longer allow."""
+        """End the sessions of the members that may no longer read their group or their topics."""
         for session, scope in self._sessions.items():
             if session.revocation is None and (refusal := session.check()):
                 session.revocation = refusal

@@ -10,7 +10,7 @@ MAX_REMEMBERED = 1_000
 
 
 class WritePermits:
-    """Caches one produce stream's permissions until the ACLs change, so that a batch costs one lookup."""
+    """Authorizes the batches of one produce stream, caching successful checks until the ACLs change."""
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller

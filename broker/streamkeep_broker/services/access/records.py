@@ -45,7 +45,10 @@ from streamkeep_proto.v1.broker_pb2 import (
 async def _init_producer(
     caller: Caller, request: InitProducerRequest, proceed: Proceed
 ) -> InitProducerResponse:
-    """Allow any caller with write access to some topic, as Kafka does since KIP-679."""
+    """Issue a producer id to any caller that may write to some topic, as Kafka does since KIP-679.
+
+    The id is bound to the caller's principal, so that other principals cannot write with it.
+    """
     writes = caller.policy.authorizer().allows_any(caller.principal, caller.host, WRITE, TOPIC)
     if not (writes or caller.may(IDEMPOTENT_WRITE, CLUSTER)):
         require(caller.refuse("the caller has no write access to any topic"))
@@ -78,8 +81,9 @@ async def _describe_log_dirs(
 
 
 def _check_inspect(caller: Caller, partition: Any) -> Refusal:
-    """Authorize describing producers or hashing replicas, which operators may do without read access to the
-    records.
+    """Authorize DescribeProducers or HashReplicas for one partition.
+
+    They need read access to the topic, or only describe access if the caller has CLUSTER_ACTION.
     """
     return caller.check_topic_id(
         DESCRIBE if caller.may(CLUSTER_ACTION, CLUSTER) else READ, partition.topic_id
