@@ -219,10 +219,13 @@ class Member:
         on_lost: Hook | None = None,
     ) -> None:
         self._check_subscribable()
-        hooks = {Kind.ASSIGNED: on_assigned, Kind.REVOKED: on_revoked, Kind.LOST: on_lost or on_revoked}
-        self.hooks = {kind: hook for kind, hook in hooks.items() if hook is not None}
         subscription = subscription_of(topics, tied)
         subscription.assignor = self.options.group.assignor
+        hooks = {Kind.ASSIGNED: on_assigned, Kind.REVOKED: on_revoked, Kind.LOST: on_lost or on_revoked}
+        self.hooks = {kind: hook for kind, hook in hooks.items() if hook is not None}
+        if self._committing is not None:  # Left over from a manual assignment.
+            self._committing.cancel()
+            self._committing = None
         if self.group is None:
             fetcher = self._fetcher = self._fetcher or Fetcher(self._client, self.options, self._counts)
             self.group = GroupReading(
@@ -366,7 +369,7 @@ class Member:
         if not group.group or self.commits is not None:
             return
         self._manual_commits = ManualCommits(
-            self._client, group.group, self._topic_ids, timeout_s=self._timeout_s
+            self._client, group.group, self._running(), self._topic_ids, timeout_s=self._timeout_s
         )
         self.commits = GroupCommits(
             self._manual_commits, self._running(), self._positions(), self._client.clock

@@ -67,8 +67,11 @@ class ManualCommits:
     members. It sends one commit at a time, so that an older offset never overtakes a newer one.
     """
 
-    def __init__(self, client: Client, group: str, topic_ids: FindTopicIds, *, timeout_s: float) -> None:
+    def __init__(
+        self, client: Client, group: str, fetcher: Fetcher, topic_ids: FindTopicIds, *, timeout_s: float
+    ) -> None:
         self._client = client
+        self._fetcher = fetcher
         self._topic_ids = topic_ids
         self._group = group
         self._timeout_s = timeout_s
@@ -78,7 +81,11 @@ class ManualCommits:
         return True
 
     def commit(self, offsets: Mapping[TopicPartition, CommittedOffset], on_committed: OnCommitted) -> None:
-        self._last = start_task(self._commit(self._last, offsets, on_committed))
+        # An offset belongs to the topic that was read. If that topic has been deleted and recreated, its old
+        # id makes the broker reject the offset.
+        readers = self._fetcher.readers
+        read_ids = {each: readers[each].topic_id for each in offsets if each in readers}
+        self._last = start_task(self._commit(self._last, offsets, read_ids, on_committed))
 
     async def finish(self) -> None:
         """Wait until all commits have completed."""
@@ -89,12 +96,16 @@ class ManualCommits:
         self,
         before: asyncio.Task[None] | None,
         offsets: Mapping[TopicPartition, CommittedOffset],
+        read_ids: Mapping[TopicPartition, bytes],
         on_committed: OnCommitted,
     ) -> None:
         if before is not None:
             await asyncio.wait([before])
         try:
-            topic_ids = await self._topic_ids(offsets)
+            topic_ids = {
+                **read_ids,
+                **await self._topic_ids(each for each in offsets if each not in read_ids),
+            }
             on_committed(
                 await commit_offsets(self._client, self._group, offsets, topic_ids, timeout_s=self._timeout_s)
             )

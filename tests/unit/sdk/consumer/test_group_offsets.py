@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from datetime import timedelta
 from typing import Any
@@ -14,6 +15,7 @@ from streamkeep.errors import (
     OffsetMetadataTooLargeError,
     OffsetOutOfRangeError,
     PartitionNotOwnedError,
+    UnknownTopicError,
 )
 from tests.unit.sdk.members import Reading, member
 from tests.unit.sdk.numbered_records import numbered, produce, read
@@ -139,5 +141,63 @@ def test_who_was_assigned_its_partitions_commits_while_the_group_has_no_members(
                     await other.subscribe("t")
                     with pytest.raises(GroupNotEmptyError):
                         await consumer.commit({("t", 0): 1})
+
+    in_world(story)
+
+
+@pytest.mark.parametrize("how", ["positions", "explicit", "automatic"])
+def test_offsets_of_an_assigned_topic_are_not_committed_to_its_recreated_namesake(how: str) -> None:
+    async def story(world: World) -> None:
+        world.cluster.create_topic("t")
+        (kept,) = world.cluster.create_topic("kept")
+        offsets = world.cluster.groups.group("g").offsets
+        async with world.client() as client:
+            await produce(client, "t", 10)
+            async with member(client, commit_interval_ms=60_000 if how == "automatic" else None) as consumer:
+                await consumer.assign([("t", 0), ("kept", 0)])
+                await read(consumer, 5)
+                await consumer.seek(("kept", 0), 0)
+                world.cluster.delete_topic("t")
+                (recreated,) = world.cluster.create_topic("t")
+                await consumer.partitions_for("t")
+                if how != "automatic":
+                    with pytest.raises(UnknownTopicError):
+                        await consumer.commit({("t", 0): 5, ("kept", 0): 0} if how == "explicit" else None)
+            assert (recreated.topic_id, 0) not in offsets
+            assert (kept.topic_id, 0) in offsets
+
+    in_world(story)
+
+
+def test_subscribing_ends_the_automatic_commits_of_a_manual_assignment(caplog: Any) -> None:
+    async def story(world: World) -> None:
+        world.cluster.create_topic("t")
+        async with world.client() as client:
+            await produce(client, "t", 10)
+            async with member(client, commit_interval_ms=1_000) as consumer:
+                await consumer.assign([("t", 0)])
+                await consumer.assign([])
+                await consumer.subscribe("t")
+                await read(consumer, 5)
+                await world.sleep(3)
+            assert not [task for task in asyncio.all_tasks() if "commit_regularly" in repr(task)]
+
+    in_world(story)
+    assert "not committed" not in caplog.text
+
+
+@pytest.mark.parametrize("topics", [[], 5])
+def test_a_rejected_subscription_keeps_the_previous_rebalance_hooks(topics: Any) -> None:
+    async def story(world: World) -> None:
+        world.cluster.create_topic("t")
+        revoked: list[Any] = []
+        async with world.client() as client:
+            await produce(client, "t", 1)
+            async with member(client) as consumer:
+                await consumer.subscribe("t", on_revoked=revoked.extend)
+                await read(consumer, 1)
+                with pytest.raises((ValueError, TypeError)):
+                    await consumer.subscribe(topics)
+        assert revoked == [("t", 0)]
 
     in_world(story)

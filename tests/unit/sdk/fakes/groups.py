@@ -17,6 +17,7 @@ from streamkeep_common.errors import (
     StreamkeepError,
     UnknownGroupError,
     UnknownMemberError,
+    UnknownTopicError,
     to_proto,
 )
 from streamkeep_common.seams.network import CallInfo, RpcError, ServerStream
@@ -272,9 +273,16 @@ class FakeGroups:
         group = self.group(request.group)
         if group.members:
             return CommitOffsetsResponse(error=to_proto(GroupNotEmptyError("it has members")))
+        response = CommitOffsetsResponse()
+        existing = {partitions[0].topic_id for partitions in self._cluster.topics.values()}
         for topic in request.topics:
-            group.offsets |= {(topic.topic_id, each.partition): each for each in topic.partitions}
-        return CommitOffsetsResponse()
+            for each in topic.partitions:
+                if topic.topic_id in existing:
+                    group.offsets[topic.topic_id, each.partition] = each
+                else:
+                    error = to_proto(UnknownTopicError(f"there is no topic with id {topic.topic_id.hex()}"))
+                    response.failures.add(topic_id=topic.topic_id, partition=each.partition, error=error)
+        return response
 
     async def fetch_offsets(self, request: FetchOffsetsRequest, _info: CallInfo) -> FetchOffsetsResponse:
         return FetchOffsetsResponse(
