@@ -68,7 +68,8 @@ def _items_as_read(parts: Sequence[Any], written: Any) -> Any:
     if isinstance(written, dict) and len(parts) == 2:
         return {name: _as_read(parts[1], item) for name, item in written.items()}
     if isinstance(written, list) and parts:
-        types = parts if len(parts) == len(written) else [parts[0]] * len(written)
+        is_positional = len(parts) == len(written) and parts[-1] is not Ellipsis
+        types = parts if is_positional else [parts[0]] * len(written)
         return [_as_read(part, item) for part, item in zip(types, written, strict=True)]
     return written
 

@@ -141,3 +141,11 @@ def test_a_number_that_json_cannot_say_is_refused_and_not_written_as_null(number
     assert repr(PydanticSerializer(Told).decode(PydanticSerializer(Told).encode(Told(x=number))).x) == repr(
         number
     )
+
+
+@pytest.mark.parametrize("count", range(4))
+@pytest.mark.parametrize("item", MODELS, ids=repr)
+def test_a_variable_length_tuple_is_read_back_at_every_length(item: BaseModel, count: int) -> None:
+    model = RootModel[tuple[type(item), ...]]((item,) * count)  # type: ignore[misc]
+    serializer = PydanticSerializer(type(model))
+    assert serializer.decode(serializer.encode(model)) == model
