@@ -223,3 +223,24 @@ async def test_time_format_gives_the_unit_of_the_timestamp(inbox):
     inbox.write("a.csv", "at\n1704153600.5\n")
     await inbox.read(timestamp="at", time_format="seconds")
     assert inbox.records[0].timestamp_ms == 1704153600500
+
+
+@pytest.mark.parametrize("order", ["le", "be"])
+@pytest.mark.parametrize("encoding", ["utf-16", "UTF16", "utf-32"])
+@pytest.mark.parametrize("column", ["名称", "一月", "开销"])
+async def test_an_unknown_byte_order_is_not_guessed(inbox, column, encoding, order):
+    exact = f"utf-{encoding[-2:]}-{order}"
+    inbox.write("a.csv", f"{column},b\nx,1\ny,2\n".encode(exact))
+    with pytest.raises(Refused, match=rf"a\.csv, line 1: .*no byte order mark.*{exact}"):
+        await inbox.source(encoding=encoding).check()
+    assert await inbox.read(encoding=exact) == [{column: "x", "b": 1}, {column: "y", "b": 2}]
+
+
+@pytest.mark.parametrize(
+    ("written", "configured"),
+    [("utf-16-le", "utf-16"), ("utf-16-be", "utf-16"), ("utf-32-le", "utf-32-le"), ("utf-8", "utf_8_sig")],
+)
+async def test_a_file_without_a_byte_order_mark_is_read_if_its_encoding_is_clear(inbox, written, configured):
+    inbox.write("a.csv", PLAIN.encode(written))
+    inbox.write("empty.csv", b"")
+    assert (await inbox.read(encoding=configured), inbox.errors) == (ROWS, [])

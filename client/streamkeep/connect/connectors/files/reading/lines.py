@@ -22,7 +22,7 @@ class Encoding:
     def __init__(self, head: bytes, configured: str) -> None:
         if head in _NOT_TEXT:
             raise UnreadableError(f"line 1: this is {_NOT_TEXT[head]}; unpack it or save it as CSV")
-        self.name = _detect(head) or configured.lower().removesuffix("-sig")
+        self.name = _encoding_of(head, configured)
         cr, lf = self.line_ends = ("\r".encode(self.name), "\n".encode(self.name))
         self._line = re.compile(b"(?:%b)*?(?:%b|%b|%b)|.+" % (b"." * len(lf), cr + lf, lf, cr), re.DOTALL)
 
@@ -43,12 +43,31 @@ class Encoding:
             ) from None
 
 
-def _detect(head: bytes) -> str | None:
+def _encoding_of(head: bytes, configured: str) -> str:
+    """Return the encoding of a file that begins with `head`. Raises UnreadableError if the byte order is
+    unknown.
+    """
     if head in _UTF32_MARKS:
         return _UTF32_MARKS[head]
     mark, name = mark_of(head)
     if mark:
         return name
+    codec = codecs.lookup(configured).name
+    if codec.startswith(("utf-16-", "utf-32-")):
+        return codec
+    if codec in ("utf-16", "utf-32") and len(head) == 4:
+        return _with_byte_order(head, codec)
     if head[:2].count(0) == 1:
         return "UTF-16-BE" if head[0] == 0 else "UTF-16-LE"
-    return None
+    return "utf-8" if codec == "utf-8-sig" else configured.lower()
+
+
+def _with_byte_order(head: bytes, codec: str) -> str:
+    """Add the byte order to "utf-16" or "utf-32". Without a byte order mark, only ASCII text reveals it."""
+    for name in (f"{codec}-le", f"{codec}-be"):
+        if head.decode(name, errors="replace").isascii():
+            return name
+    raise UnreadableError(
+        "line 1: the file has no byte order mark, so its byte order is unknown; "
+        f'set encoding = "{codec}-le" or "{codec}-be"'
+    )
