@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
-from streamkeep_broker.log.segment.files import LOG_SUFFIX, offset_path
+from streamkeep_broker.log.segment.files import LOG_SUFFIX, UNREADABLE, offset_path
 from streamkeep_broker.log.segment.frame_walk import SCAN_CHUNK_BYTES, BadFrameError, Frame, FrameWalk
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_common.seams import Disk
@@ -28,10 +29,10 @@ def frames_of(
 ) -> Iterator[tuple[FrameWalk, Frame]]:
     """Yield each batch in a segment file, paired with the `FrameWalk` through which its records can be read.
 
-    Raises OSError, or BadFrameError for an invalid or missing batch.
+    Raises OSError, or BadFrameError for an invalid, missing or unreadable batch.
     """
     base_offset, next_offset, size = segment
-    file = disk.open(offset_path(directory, base_offset, LOG_SUFFIX))
+    file = _SegmentReader(disk, offset_path(directory, base_offset, LOG_SUFFIX))
     try:
         walk = FrameWalk(file, end=size, chunk_bytes=SCAN_CHUNK_BYTES)
         expected = base_offset
@@ -45,3 +46,32 @@ def frames_of(
             raise BadFrameError(size, f"the segment ends at offset {expected}, not at {next_offset}")
     finally:
         file.close()
+
+
+class _SegmentReader:
+    """An open segment file that raises BadFrameError instead of OSError where the disk is unreadable.
+
+    The error is converted here because callers cannot tell it from a failure to write their own output, which
+    has the same errno but is not damage to the log.
+    """
+
+    def __init__(self, disk: Disk, path: Path) -> None:
+        self._path = path
+        with self._reporting_damage(0):
+            self._file = disk.open(path)
+
+    def read(self, position: int, size: int) -> bytes:
+        with self._reporting_damage(position):
+            return self._file.read(position, size)
+
+    def close(self) -> None:
+        self._file.close()
+
+    @contextmanager
+    def _reporting_damage(self, position: int) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if error.errno not in UNREADABLE:
+                raise
+            raise BadFrameError(position, f"{self._path.name} cannot be read: {error}") from error

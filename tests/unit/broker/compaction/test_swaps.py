@@ -33,7 +33,8 @@ async def fail_at(sim: Simulation, step: int, error: int) -> bool:
     """One write or sync of a pass fails. False if the pass has fewer."""
     host = Host(sim)
     table = await three_small_segments(host)
-    steps = count()
+    steps, damages = count(), []
+    table.log.owner.log_damaged = damages.append
 
     def check(operation: str, _path: Path) -> None:
         if operation != "read" and next(steps) == step:
@@ -42,6 +43,7 @@ async def fail_at(sim: Simulation, step: int, error: int) -> bool:
     host.disk.check = check
     await host.machine.spawn(table.manager.cleaner.clean_due())
     del host.disk.check
+    assert damages == [], "a failure to write the new segment is not damage to the log"
     await table.restart(host)
     await table.check()
     await table.compact()
