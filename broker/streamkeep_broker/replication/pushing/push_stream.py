@@ -219,18 +219,18 @@ class PushStream:
         )
         try:
             end = await judge(partition.log, start)
+            if end is not None:
+                return end
+            if find_leadership(self._partitions, start, self._hello) != (partition, leadership):
+                raise leadership_lost
+            if leadership.lacks_tombstones(
+                self._hello.broker_id, log_end_offset=start.log_end_offset, last_epoch=start.last_epoch
+            ):
+                return await restart(partition.log)
         except (CorruptLogError, OSError) as error:
             if partition.leadership is not leadership:  # a former leader's log may be undergoing truncation
                 raise leadership_lost from error
             raise read_failure(partition, error) from error
-        if end is not None:
-            return end
-        if find_leadership(self._partitions, start, self._hello) != (partition, leadership):
-            raise leadership_lost
-        if leadership.lacks_tombstones(
-            self._hello.broker_id, log_end_offset=start.log_end_offset, last_epoch=start.last_epoch
-        ):
-            return await restart(partition.log)
         followed = FollowedPartition(
             self, start.subscription, self._hello, partition=partition, leadership=leadership
         )

@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
+from streamkeep_broker.log.compaction.extent import Extent
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.read import LogSlice
 from streamkeep_common.errors import CorruptLogError
@@ -36,14 +37,16 @@ async def test_a_corrupt_partition_ends_its_subscription_only_and_is_reported(wo
 @pytest.mark.parametrize(
     ("trouble", "code"), [("bit", errors_pb2.CORRUPT_LOG), ("EIO", errors_pb2.STORAGE_FAILED)]
 )
+@pytest.mark.parametrize("lacks_tombstones", [False, True])
 def test_damage_where_the_log_starts_is_reported_when_somebody_is_to_begin_there(
-    trouble: str, code: int
+    trouble: str, code: int, lacks_tombstones: bool
 ) -> None:
     @simulated
     async def scenario(world: Pushing) -> None:
-        await world.start()
+        await world.start(partitions=2)
         damaged: list[object] = []
         world.partition.on_damaged = damaged.append
+        world.append(b"a", partition=1)
         world.append(b"a", b"b")
         world.append(b"c")
         log = world.partition.log
@@ -57,9 +60,15 @@ def test_damage_where_the_log_starts_is_reported_when_somebody_is_to_begin_there
             world.host.disk.cached = False
             world.host.disk.fail("read", under=path)
         follower = await world.follower()
-        await follower.start()
+        if lacks_tombstones:
+            log.compacted = log.compacted.merged(Extent(3, 3, 3))
+            await follower.start(at=2, last_epoch=1)
+        else:
+            await follower.start()
         assert (await follower.until_end()).error.code == code
         assert damaged == [world.partition]
+        await follower.start(2, partition=1)
+        await follower.until_offset(1, 2)
 
     scenario()
 
