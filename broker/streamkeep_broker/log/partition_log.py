@@ -782,8 +782,9 @@ class PartitionLog:
         return self._segments.largest_timestamp_ms(number)
 
     async def first_timestamp_ms(self, segment: Segment) -> int:
-        """Return a timestamp from the first batch of a non-empty segment, to estimate its oldest record's
-        age.
+        """Return a timestamp from the segment's first batch, to estimate the age of its oldest record.
+
+        The segment must not be empty, and must end after the log start offset.
         """
         if segment.index is not None and segment.index.first_timestamp_ms != NO_TIMESTAMP:
             return segment.index.first_timestamp_ms

@@ -175,7 +175,8 @@ class Cleaner:
 
     async def _has_waited(self, log: PartitionLog, now_ms: int) -> bool:
         """Return whether the oldest uncompacted record is older than `max_compaction_lag_ms`."""
-        new = [each for each in log.segments if each.next_offset > log.compacted.cleaned_end and each.size]
+        first_dirty_offset = max(log.compacted.cleaned_end, log.log_start_offset)
+        new = [each for each in log.segments if each.next_offset > first_dirty_offset and each.size]
         return (
             bool(new) and now_ms - await log.first_timestamp_ms(new[0]) > log.settings.max_compaction_lag_ms
         )

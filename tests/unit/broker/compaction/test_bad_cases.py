@@ -10,7 +10,7 @@ import pytest
 from streamkeep_broker.log.compaction.latest_offsets import LatestOffsets
 from streamkeep_common.records import Codec, decode_batch
 from tests.sim.clock import EPOCH_MS
-from tests.sim.simulation import Simulation
+from tests.sim.simulation import Simulation, run_simulation
 from tests.support.broker.compacted_table import NEVER, make_table, read_batches, read_columns
 from tests.support.broker.host import Host, batch_of, until_flushed
 from tests.support.record_batches import encode_batch
@@ -198,6 +198,30 @@ async def test_young_records_stay_as_long_as_the_topic_says_and_old_ones_do_not_
     await young.compact()
     assert young.log.compacted.cleaned_end > 0
     await manager.stop()
+
+
+@pytest.mark.parametrize("log_start_offset", [1, 2, 3, 4])
+def test_the_maximum_lag_still_applies_after_records_are_deleted(
+    log_start_offset: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def scenario(sim: Simulation) -> None:
+        host = Host(sim)
+        table = make_table(await host.start(compaction_check_ms=NEVER), max_compaction_lag_ms=30_000)
+        for key in (b"a", b"b", b"c"):
+            await table.write([(key, b"1"), (key, b"2")], time_ms=EPOCH_MS - 60_000)
+            await table.seal()
+        await table.manager.checkpoint()
+        await table.restart(host)  # so that the indexes of inactive segments are not in memory
+        table.log.delete_records(log_start_offset)
+        for offset in range(log_start_offset):
+            del table.written[offset]
+        await table.manager.cleaner.clean_due()
+        assert "will retry" not in caplog.text
+        assert table.log.compacted.cleaned_end == 6
+        await table.check()
+        await table.manager.stop()
+
+    run_simulation(1, scenario)
 
 
 @pytest.mark.parametrize("key", [b"", b"short", b"x" * 32, b"x" * 33, b"x" * 5000])
