@@ -204,7 +204,7 @@ class Leader:
             self._deleted_below = {each: found.checkpoint.intact_from for each, found in known.items()}
             records: dict[str, Message] = {}
             if (complete := self._pending.pop_complete(progress)) is not None:
-                parts = stored_points(complete, mirrors, self._config.selects_group)
+                parts = stored_points(complete, mirrors, self._config)
                 records = {POINT + topic: each for topic, each in parts.items()}
             if records or self._clock.monotonic() >= status_due_s:
                 await self._write({**records, STATUS: self._status(known)})

@@ -7,11 +7,12 @@ wholly or not at all.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
 from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, epoch_at
+from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -118,7 +119,7 @@ def is_complete(point: PartitionPoint, progress: Progress | None, *, deleted_bel
 
 
 def stored_points(
-    pending: PendingPoint, mirrors: Mapping[str, TopicInfo], selects_group: Callable[[str], bool]
+    pending: PendingPoint, mirrors: Mapping[str, TopicInfo], config: LinkConfig
 ) -> dict[str, StoredPoint]:
     """Split `pending`, a snapshot of the source's offsets, into one record to store for each topic in
     `mirrors`.
@@ -132,8 +133,9 @@ def stored_points(
                 leader_epochs=[each.leader_epoch for each in mirror.partitions],
                 asked_ms=pending.asked_ms,
                 point=RestorePoint(time_ms=point.time_ms, cluster_id=point.cluster_id, topics=[topic]),
+                is_from_kafka=config.source.is_kafka,
             )
-    for group in (each for each in point.groups if selects_group(each.group)):
+    for group in (each for each in point.groups if config.selects_group(each.group)):
         queue = group.queue if group.HasField("queue") else None
         for offsets in group.topics:
             if offsets.topic in parts:

@@ -43,12 +43,17 @@ class StoredPoint(_message.Message):
     LEADER_EPOCHS_FIELD_NUMBER: _builtins.int
     ASKED_MS_FIELD_NUMBER: _builtins.int
     POINT_FIELD_NUMBER: _builtins.int
+    IS_FROM_KAFKA_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the mirror topic, 16 bytes."""
     mirror_version: _builtins.int
     """The mirror's MirrorRecord.version when the point was stored."""
     asked_ms: _builtins.int
     """When the link requested the point, by the link's clock, in ms since 1970-01-01 UTC."""
+    is_from_kafka: _builtins.bool
+    """Whether the source is Apache Kafka. Such a point can divide a transaction or a batch, so a failover does not
+    truncate to it.
+    """
     @_builtins.property
     def leader_epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The leader epoch of each mirror partition at that version or later. A cut with a greater epoch came after the
@@ -67,10 +72,11 @@ class StoredPoint(_message.Message):
         leader_epochs: _abc.Iterable[_builtins.int] | None = ...,
         asked_ms: _builtins.int = ...,
         point: _restore_points_pb2.RestorePoint | None = ...,
+        is_from_kafka: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["point", b"point"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_ms", b"asked_ms", "leader_epochs", b"leader_epochs", "mirror_version", b"mirror_version", "point", b"point", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_ms", b"asked_ms", "is_from_kafka", b"is_from_kafka", "leader_epochs", b"leader_epochs", "mirror_version", b"mirror_version", "point", b"point", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

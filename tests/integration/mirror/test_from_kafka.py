@@ -8,6 +8,7 @@ import pytest
 from streamkeep import Admin, Consumer, Producer
 from streamkeep.mirror import Endpoint, LinkConfig, LinkFileError
 from streamkeep.mirror.kafka import reading
+from streamkeep.mirror.kafka.source import KafkaSource
 from streamkeep.mirror.link import open_source, run_link
 from streamkeep.testing import Cluster
 from streamkeep_common.tasks import cancel_and_wait
@@ -82,6 +83,31 @@ async def test_records_gaps_settings_and_group_offsets_arrive_as_they_are_in_kaf
             assert (await destination.describe_topic_settings("orders"))["retention_ms"].value == "86400000"
             (topic,) = (await destination.describe_mirror("orders")).topics
             assert (topic.state, topic.lag_records, topic.holes) == ("copying", 0, 0)
+
+
+@pytest.mark.parametrize("point_end", [1, 2], ids=["inside a batch", "between batches"])
+async def test_a_failover_keeps_every_copied_record(clusters, monkeypatch, point_end):
+    topic, take_point = f"failover-{point_end}", KafkaSource.take_point
+
+    async def take_early_point(source, topics):
+        point = await take_point(source, topics)
+        for each in point.topics:
+            each.partitions[0].end_offset = each.partitions[0].stable_offset = point_end
+        return point
+
+    monkeypatch.setattr(KafkaSource, "take_point", take_early_point)
+    async with Admin(clusters[0].bootstrap) as source, Admin(clusters[1].bootstrap) as destination:
+        await source.create_topic(topic, partitions=1)
+        async with Producer(clusters[0].bootstrap) as producer:
+            await (await producer.send_many(topic, [b"a", b"b"]))
+            async with running(config_of(clusters, topic)):
+                await agree(clusters, topic)
+                await producer.send_and_wait(topic, b"c")
+                copied = await agree(clusters, topic)
+                await eventually(lambda: destination.failover(topic, dry_run=True))
+        report = await destination.failover(topic)
+    assert (await contents(clusters[1], topic))[1] == copied
+    assert [(each.kept_offset, each.saved_records) for each in report.partitions] == [(3, 0)]
 
 
 async def delete_before(admin, offset):

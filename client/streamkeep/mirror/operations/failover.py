@@ -234,7 +234,7 @@ class Promotion:
         async def plan(each: TopicPartition) -> _Plan:
             topic, (stable, end), saved = partitions[each], ends[each], 0
             # Kafka's batches are all copied as compacted ones, and its restore points ignore transactions.
-            point = None if self._keep_all or plans.is_from_kafka(topic) else points[each]
+            point = None if self._keep_all or plans.is_from_kafka(state.point_of(topic)) else points[each]
             kept = end if point is None else await _first_lost(logs, each, point.end_offset, end)
             if point is not None and kept < end:
                 stable = min(point.stable_offset, kept)
@@ -336,6 +336,7 @@ async def _first_lost(logs: LogReader, partition: TopicPartition, point_offset: 
     """
     # A later marker could commit a transaction that other partitions have not received. A compacted batch
     # could hold records of such a transaction, which an abort marker would no longer undo.
+    # No batch spans `point_offset`: `is_complete` rejects a point that the source's compaction has passed.
     async with aclosing(logs.frames(partition, point_offset, end_offset)) as frames:
         async for header, _ in frames:
             if is_commit_marker(header) or header.leader_flags & COMPACTED:

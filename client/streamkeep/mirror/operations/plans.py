@@ -253,9 +253,9 @@ def groups_of(stored: Iterable[StoredPoint | None]) -> list[str]:
     return sorted({group.group for each in stored if each is not None for group in each.point.groups})
 
 
-def is_from_kafka(mirror: TopicInfo) -> bool:
-    """Return whether a mirror has no source topic id, which is taken to mean that its source is Kafka."""
-    return not mirror.mirror.peer_topic_id
+def is_from_kafka(stored: StoredPoint | None) -> bool:
+    """Return whether there is a stored restore point, and it was taken in a Kafka cluster."""
+    return stored is not None and stored.is_from_kafka
 
 
 def cut_label(operation: str, topic: TopicInfo) -> str:
