@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 from contextlib import suppress
+from unittest.mock import patch
 
 import pytest
 
@@ -10,6 +11,7 @@ from streamkeep import Consumer, Producer, errors
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
+from streamkeep.mirror.state import seed_mirrors
 from tests.sim.regions import in_two_regions
 from tests.simulated.mirror_operations.scenes import mirrored
 
@@ -137,3 +139,21 @@ async def test_a_drill_passes_leaves_nothing_behind_and_reports_what_is_wrong(re
         "link dr is not running, or did not catch up with t, table within 10 s",
         "group g does not have the restore point's offsets in t-0",
     ]
+
+
+@in_two_regions
+async def test_a_warning_about_the_demotion_of_the_source_is_reported_once_despite_retries(regions):
+    config, _ = await mirrored(regions)
+    failures = [errors.UnavailableError("not now")] * 2
+
+    async def seed(*arguments):
+        if failures:
+            raise failures.pop()
+        await seed_mirrors(*arguments)
+
+    with (
+        patch("streamkeep.mirror.operations.failback.end_transactions", return_value=["late"]),
+        patch("streamkeep.mirror.operations.failback.seed_mirrors", seed),
+    ):
+        report = await regions.operate(switchover, config)
+    assert (report.warnings, report.groups) == (["the open transactions of late were aborted"], ["g"])

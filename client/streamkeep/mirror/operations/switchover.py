@@ -86,12 +86,15 @@ async def switchover(
             await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
         if moving and not dry_run:
             old, new = await namesakes(source, moving), await namesakes(destination, moving)
-            pairs, demoted = [(old[each.name], new[each.name]) for each in moving], Report()
+            pairs = [(old[each.name], new[each.name]) for each in moving]
             for pair in pairs:
                 plans.check_promoted(*pair)
+            # Only the warnings are shared. The demotion would overwrite the promotion's other results.
+            demoted = Report(warnings=report.warnings)
             await Demotion(config, source, destination, pairs, demoted, progress=progress).run()
 
     await with_retries(source, attempt)
+    report.warnings = list(dict.fromkeys(report.warnings))  # A retry repeats its warnings.
     return report
 
 
