@@ -211,8 +211,12 @@ class ConsumerGroups:
         if request.keeps_place and member.about.instance_id:
             presence.disconnect(self._clock.monotonic())
         else:
-            presence.stream = None
-            self.remove(group, member, request.reason)
+            presence.stream = None  # Keeps `remove` from ending the session with an error.
+            try:
+                self.remove(group, member, request.reason)
+            except StreamkeepError:
+                presence.stream = stream  # Lets `disconnected` start the grace period.
+                raise
         if stream is not None:
             self._store.when_stored(partial(stream.end, None), stream.end)
 

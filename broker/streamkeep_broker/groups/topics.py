@@ -6,6 +6,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from typing import Any
 
 from streamkeep_broker.groups.assignors import ASSIGNORS
@@ -19,19 +20,20 @@ from streamkeep_proto.v1.groups_pb2 import Subscription
 
 MAX_PATTERN_MEMORY_BYTES = 1 << 20
 """The memory limit of one compiled topic subscription pattern."""
+MAX_CACHED_PATTERNS = 4_096
 
 
 class Topics:
     """Resolves group members' subscriptions against the latest cluster metadata.
 
-    Pattern matches are cached until a topic is created or deleted. With an `authorizer`, a member's pattern
-    matches only the topics that the member may read.
+    The matches of recently used patterns are cached until a topic is created or deleted. With an
+    `authorizer`, a member's pattern matches only the topics that the member may read.
     """
 
     def __init__(self, authorizer: Callable[[], Authorizer] | None = None) -> None:
         self._authorizer = authorizer
         self.image = ClusterImage()
-        self._matched: dict[str, tuple[str, ...]] = {}
+        self._all_matched = lru_cache(MAX_CACHED_PATTERNS)(self._match)
 
     @property
     def is_restricted(self) -> bool:
@@ -45,7 +47,7 @@ class Topics:
         has_other_acls = self.is_restricted and image.access is not self.image.access
         self.image = image
         if has_other_topics:
-            self._matched.clear()
+            self._all_matched.cache_clear()
         return has_other_topics or has_grown or has_other_acls
 
     def subscribed(self, member: ConsumerMemberRecord) -> dict[str, TopicImage]:
@@ -67,15 +69,11 @@ class Topics:
             each for each in names if decide(member.principal, member.host, READ, TOPIC, each).allowed
         )
 
-    def _all_matched(self, pattern: str) -> tuple[str, ...]:
+    def _match(self, pattern: str) -> tuple[str, ...]:
         """Return the names of the non-internal topics that fully match the pattern."""
-        matched = self._matched.get(pattern)
-        if matched is None:
-            matches = compile_pattern(pattern).fullmatch
-            topics = self.image.topics.values()
-            matched = tuple(sorted(each.name for each in topics if not each.internal and matches(each.name)))
-            self._matched[pattern] = matched
-        return matched
+        matches = compile_pattern(pattern).fullmatch
+        topics = self.image.topics.values()
+        return tuple(sorted(each.name for each in topics if not each.internal and matches(each.name)))
 
     def name_of(self, topic_id: bytes) -> str:
         """Return the topic's name, or an empty string if it was deleted."""

@@ -2,9 +2,11 @@
 
 import asyncio
 from itertools import product
+from unittest.mock import patch
 
 import pytest
 
+from streamkeep_broker.groups import topics
 from streamkeep_broker.hosting.store import Store
 from streamkeep_broker.transactions.host import TransactionEnvironment, TransactionHost
 from streamkeep_common.errors import (
@@ -16,6 +18,7 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.topics import partition_of_group, partition_of_transactional_id
+from streamkeep_proto.v1.group_records_pb2 import ConsumerMemberRecord
 from tests.sim.clock import SimClock
 from tests.support.group_world import GroupWorld
 
@@ -103,3 +106,30 @@ async def test_a_partition_with_records_of_a_newer_version_is_not_served(make_ho
     with pytest.raises(UnsupportedFeatureError):
         host.find("key")
     assert list(host) == []
+
+
+async def test_a_member_whose_leave_cannot_be_stored_is_removed_after_the_grace_period():
+    world = GroupWorld(SimClock())
+    world.set_topic("t", 1)
+    member = world.member("a", "t")
+    member.join()
+    group = world.group()
+    world.log.refusal = NotEnoughReplicasError("nothing was appended")
+    with pytest.raises(NotEnoughReplicasError):
+        member.leave()
+    member.disconnect()
+    world.log.refusal = None
+    with patch.object(world.clock, "monotonic", return_value=world.clock.monotonic() + 1):
+        member.consumers.tick()
+    assert not group.members
+
+
+def test_only_the_matches_of_recently_used_patterns_are_cached():
+    with (
+        patch.object(topics, "MAX_CACHED_PATTERNS", 2, create=True),
+        patch.object(topics, "compile_pattern", wraps=topics.compile_pattern) as compile_pattern,
+    ):
+        resolver = topics.Topics()
+        for pattern in "abacab":
+            resolver.matched(ConsumerMemberRecord(subscription={"pattern": pattern}))
+    assert [each.args[0] for each in compile_pattern.call_args_list] == ["a", "b", "c", "b"]
