@@ -133,6 +133,18 @@ def test_a_record_that_would_make_a_result_infinite_follows_the_error_policy(agg
     assert (results[-1], dead) == ({"x": result}, ["inf"])
 
 
+def test_a_sum_that_overflows_is_stored_as_infinity_and_written_as_null():
+    app = App("a")
+    totals = app.stream("in", key=str, value=float).agg(x=total())
+    totals.changes().to("out")
+    with app.test() as test:
+        for _ in range(2):
+            test.send("in", 1e308, key="k")
+        test.restart()
+        test.send("in", 1.0, key="k")
+        assert [row["x"] for _, row in test.read("out", value=dict)] == [1e308, None, None]
+
+
 def test_a_minimum_can_begin_with_infinity():
     assert run(lambda s: s.map(float).agg(x=least()), ["inf", "2"]) == ([{"x": float("inf")}, {"x": 2.0}], [])
 
