@@ -13,6 +13,7 @@ from streamkeep_common.topics import (
 )
 from streamkeep_coordinator.metadata.create import TopicDefaults, create_topic
 from streamkeep_coordinator.metadata.decision import Decision, Draft
+from streamkeep_coordinator.metadata.find import find_topic
 from streamkeep_coordinator.metadata.placement.placement import candidates
 from streamkeep_coordinator.metadata.placement.plans import reassign_partitions
 from streamkeep_coordinator.metadata.topic_settings import CLEANUP_POLICY
@@ -66,7 +67,12 @@ def lacking_replicas(image: ClusterImage) -> TopicImage | None:
 
 
 def add_replicas(image: ClusterImage, *, name: str) -> Decision[ReassignPartitionsResponse]:
-    """Set a topic's replication factor to the number of available brokers, but at most INTERNAL_REPLICAS."""
+    """Raise a topic's replication factor to the number of available brokers, but at most INTERNAL_REPLICAS.
+
+    The factor is never lowered, even if brokers have been fenced since `lacking_replicas` chose the topic.
+    """
     wanted = min(INTERNAL_REPLICAS, len(candidates(image)))
+    if find_topic(image, name).replication_factor >= wanted:
+        return Draft(image).decide(ReassignPartitionsResponse())
     plan = ReplicationFactorPlan(topic=name, replication_factor=wanted)
     return reassign_partitions(image, ReassignPartitionsRequest(replication_factor=plan))

@@ -132,3 +132,14 @@ def test_it_gets_more_replicas_when_more_brokers_have_joined() -> None:
     image = carry_out(image, add_replicas(image, name=topic.name))
     assert {len(each.replicas) for each in image.topics[topic.topic_id].partitions} == {3}
     assert lacking_replicas(image) is None, "they are on their way"
+
+
+@pytest.mark.parametrize(("replicas", "fenced"), [(2, 1), (2, 2), (2, 3), (3, 1), (3, 2)])
+def test_adding_replicas_changes_nothing_if_brokers_were_fenced_meanwhile(replicas: int, fenced: int) -> None:
+    image = with_brokers(with_offsets_topic(cluster(replicas)), replicas + 1, 3)
+    for broker_id in range(1, fenced + 1):
+        record = BrokerFencedRecord(broker_id=broker_id, broker_epoch=1, fenced=True)
+        image, _ = apply(image, [MetadataRecord(broker_fenced=record)], image.index + 1)
+    decision = add_replicas(image, name=OFFSETS_TOPIC)
+    assert not decision.records
+    assert not decision.answer.outcomes
