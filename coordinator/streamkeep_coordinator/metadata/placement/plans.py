@@ -118,7 +118,7 @@ def _cancel(draft: Draft, image: ClusterImage, plan: CancelPlan) -> Iterator[Rea
         draft.write(record)
         return _outcome(topic, partition, record.partition_placement.partition.replicas, ())
 
-    named = ((each.topic, each.partition) for each in plan.partitions)
+    named = dict.fromkeys((each.topic, each.partition) for each in plan.partitions)  # drops duplicates
     return _each(image, named if plan.partitions else _moving(image), cancel_one)
 
 

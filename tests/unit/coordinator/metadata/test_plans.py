@@ -253,3 +253,13 @@ def test_a_replica_that_stays_may_be_in_a_rack_where_nobody_can_take_one() -> No
     cluster.cancel()
     (refused,) = cluster.empty(1)
     assert refused.error.code == errors_pb2.INVALID_REPLICA_ASSIGNMENT
+
+
+def test_a_partition_that_a_cancel_plan_lists_twice_has_one_outcome() -> None:
+    cluster = Layout(3)
+    cluster.topic("t", [1], [2])
+    cluster.move([3])
+    moving, idle = cluster.cancel(("t", 0), ("t", 1), ("t", 0), ("t", 1))
+    assert not moving.HasField("error")
+    assert idle.error.code == errors_pb2.NO_REASSIGNMENT_IN_PROGRESS
+    assert cluster.partition().replicas == (1,)
