@@ -7,7 +7,8 @@ from enum import Enum
 from typing import NamedTuple
 
 from streamkeep_common.image import ClusterImage, PartitionImage
-from streamkeep_coordinator.metadata.members import is_usable
+from streamkeep_coordinator.metadata.members import is_full, is_stalled, is_usable
+from streamkeep_coordinator.metadata.topic_settings import min_insync_replicas
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord
 
 
@@ -50,12 +51,30 @@ def elections(
 def _kind(known: PartitionImage, leader: int, after: ClusterImage) -> ElectionKind:
     """Classify the election of `leader` as clean, from the ELR, or unclean.
 
-    `known` is the partition before the election. A handover from a leader that is still live, as at the end
-    of a reassignment, counts as clean.
+    `known` is the partition before the election. A handover counts as clean.
     """
-    if leader in known.isr or (known.leader and is_usable(after, known, known.leader)):
+    if leader in known.isr or _is_handover(known, after):
         return ElectionKind.CLEAN
     return ElectionKind.ELIGIBLE if leader in known.elr else ElectionKind.UNCLEAN
+
+
+def _is_handover(known: PartitionImage, after: ClusterImage) -> bool:
+    """Return whether a live leader handed the partition over to a replica with all acknowledged records.
+
+    This happens when a reassignment removes the leader, when it shuts down, or when its disk is stalled or
+    full. An old leader that keeps its replica stays eligible, unless the ISR has reached min ISR. A leader
+    that reports damage is also live, but it does not stay eligible, and its successor may lack records.
+    """
+    old_leader = known.leader
+    if not old_leader or not is_usable(after, known, old_leader):
+        return False
+    topic = after.topics[known.topic_id]
+    now = topic.partitions[known.partition]
+    if old_leader not in now.replicas:
+        return old_leader in known.removing_replicas
+    has_disk_problem = is_stalled(after, known, old_leader) or is_full(after, known, old_leader)
+    has_min_isr = len(now.isr) >= now.required_isr(min_insync_replicas(topic))
+    return old_leader in now.elr or (has_disk_problem and has_min_isr)
 
 
 def _led(records: Iterable[MetadataRecord]) -> Iterator[_Led]:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
+
 from streamkeep_coordinator.metadata.brokers import fence_broker, unfence_broker
 from streamkeep_coordinator.metadata.leadership.alter_partitions import alter_partitions
+from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKind, elections
 from streamkeep_coordinator.metadata.leadership.replica_reports import report_replicas
 from streamkeep_coordinator.metadata.placement.relocation import relocate_replicas
 from streamkeep_coordinator.metadata.registration import register_broker
@@ -137,3 +140,56 @@ def test_an_emptied_replica_does_not_lead_only_because_it_was_the_last_in_sync()
         assert answer.outcomes[0].may_copy_anew == (not left)
         assert cluster.partition().leader == leader
     assert cluster.partition().last_members == (1, 2, 3)
+
+
+class Elections(Brokers):
+    """A cluster that remembers the kinds of the elections in its latest log entry."""
+
+    def write(self, *records: MetadataRecord) -> None:
+        before = self.image
+        super().write(*records)
+        self.kinds = [each.kind for each in elections(before, self.image, records)]
+
+    def fill_disk(self, broker_id: int) -> None:
+        self.register(broker_id, full_directory_ids=[directory(broker_id)])
+        self.fence(broker_id, fenced=False)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+@pytest.mark.parametrize(
+    ("is_elr_offline", "leader", "kind"), [(True, 3, ElectionKind.UNCLEAN), (False, 2, ElectionKind.ELIGIBLE)]
+)
+def test_replacing_a_damaged_leader_from_outside_the_isr_is_not_a_clean_election(
+    is_full: bool, is_elr_offline: bool, leader: int, kind: ElectionKind
+) -> None:
+    cluster = Elections(3)
+    cluster.topic("t", [3, 2, 1])  # an unclean election prefers the first replica
+    topic_id = cluster.partition().topic_id
+    unclean = SettingRecord(topic_id=topic_id, name="unclean_leader_election", value="on")
+    cluster.write(MetadataRecord(setting=unclean))
+    cluster.stand([1], elr=[2])
+    cluster.fence(2, fenced=is_elr_offline)
+    if is_full:
+        cluster.fill_disk(1)
+    epoch = cluster.partition().partition_epoch
+    report = ReplicaReport(topic_id=topic_id, partition=0, partition_epoch=epoch, damaged=True)
+    request = ReportReplicasRequest(broker_id=1, broker_epoch=cluster.epoch(1), replicas=[report])
+    cluster.commit(report_replicas(cluster.image, request))
+    assert (cluster.partition().leader, cluster.kinds) == (leader, [kind])
+
+
+@pytest.mark.parametrize("min_isr", [1, 2])
+@pytest.mark.parametrize("reason", ["full disk", "reassignment"])
+def test_a_handover_to_a_replica_that_has_just_caught_up_is_a_clean_election(
+    reason: str, min_isr: int
+) -> None:
+    cluster = Elections(3)
+    cluster.topic("t", [1, 2], min_isr=min_isr)
+    cluster.stand([1])
+    if reason == "full disk":
+        cluster.fill_disk(1)
+        cluster.propose(1, 2)
+    else:
+        cluster.move([2, 3])
+        cluster.propose(1, 2, 3)
+    assert (cluster.partition().leader, cluster.kinds) == (2, [ElectionKind.CLEAN])
