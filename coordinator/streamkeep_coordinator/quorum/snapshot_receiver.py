@@ -85,12 +85,12 @@ class SnapshotReceiver:
             await self._accept_hello(first.header.hello)
             await self._alone(partial(self._receive, stream, first))
         except (StreamkeepError, TimeoutError) as error:
-            _logger.warning("rejected a snapshot: %s", error)
             reason = (
                 error
                 if isinstance(error, StreamkeepError)
                 else InvalidRequestError("timed out waiting for a snapshot chunk")
             )
+            _logger.warning("rejected a snapshot: %s", reason)
             await stream.send(SnapshotInstalled(error=to_proto(reason)))
             return
         await stream.send(SnapshotInstalled())

@@ -64,7 +64,8 @@ class SnapshotSender:
             await self._transfer(stream, self._hello_to(member), term)
             succeeded = True
         except (RpcError, StreamkeepError, TimeoutError) as error:
-            _logger.warning("could not send a snapshot to coordinator %d: %s", member.coordinator_id, error)
+            reason = str(error) or "timed out"
+            _logger.warning("could not send a snapshot to coordinator %d: %s", member.coordinator_id, reason)
         finally:
             stream.cancel()
             await channel.close()

@@ -107,7 +107,7 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
             async with RunningTimeout(CONNECT_TIMEOUT_S):
                 await self._greeting.wait()
         except Exception as error:  # any error must reach the callers that wait for this stream
-            self._lose(f"no connection to {self._endpoint.address}: {error or type(error).__name__}")
+            self._lose(f"no connection to {self._endpoint.address}: {str(error) or type(error).__name__}")
 
     async def _reach(self, address: str) -> None:
         """Connect to the first address of the host that answers. Raises OSError or ValueError."""

@@ -17,7 +17,7 @@ from google.protobuf.wrappers_pb2 import BytesValue
 
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams import Listener, RpcError, ServerStream, Service, Status
-from streamkeep_common.seams.tcp import TcpNetwork, addresses, server, stream
+from streamkeep_common.seams.tcp import TcpNetwork, addresses, client, server, stream
 from streamkeep_common.seams.tcp.frames import HEADER, Kind
 from tests.support.waiting import DEADLINE_S
 from tests.unit.common.seams.real_service import ASK, REAL, TALK, talk
@@ -230,3 +230,12 @@ async def test_a_stream_that_has_ended_is_dropped_if_its_client_keeps_it(
     async with listening() as listener:
         words = HEADER.pack(len(path), Kind.OPEN) + path + HEADER.pack(0, Kind.HALF_CLOSE)
         assert await said_to_a_stranger(listener, words) == HEADER.pack(1, Kind.END) + b"\0"
+
+
+async def test_a_connection_that_times_out_gives_the_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "CONNECT_TIMEOUT_S", 0.05)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        channel = TcpNetwork().dial("{}:{}".format(*silent.getsockname()))
+        with pytest.raises(RpcError, match=r"no connection to \S+: TimeoutError"):
+            await channel.call(ASK, BytesValue(), timeout_s=DEADLINE_S)
+        await channel.close()

@@ -1,17 +1,21 @@
-"""Snapshots that arrive at the same time (etcd #18055)."""
+"""Snapshots that arrive at the same time (etcd #18055), and transfers that time out."""
 
 from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+
+import pytest
 
 from streamkeep_common.image import ClusterImage
 from streamkeep_coordinator.quorum.local import LocalCoordinator
 from streamkeep_coordinator.quorum.snapshot_receiver import SnapshotReceiver
+from streamkeep_coordinator.quorum.snapshot_sender import SnapshotSender
 from streamkeep_coordinator.raft import RaftLog
 from streamkeep_coordinator.storage.identity import Identity
 from streamkeep_coordinator.storage.snapshots import SnapshotId
-from streamkeep_proto.v1.metadata_pb2 import MetadataSnapshot
+from streamkeep_proto.v1.metadata_pb2 import MetadataSnapshot, QuorumMember
 from streamkeep_proto.v1.raft_pb2 import (
     RaftHello,
     RaftMessage,
@@ -88,3 +92,44 @@ def test_of_snapshots_that_arrive_at_the_same_time_one_is_taken() -> None:
         assert disk.list_directory(DATA) == [SNAPSHOT.received_name]
 
     run_simulation(1, run)
+
+
+async def hang(*_: object) -> None:
+    await asyncio.Event().wait()
+
+
+def test_a_receiver_that_times_out_logs_the_reason(caplog: pytest.LogCaptureFixture) -> None:
+    async def run(simulation: Simulation) -> None:
+        receiver = SnapshotReceiver(
+            Mock(),
+            DATA,
+            Mock(),
+            Mock(),
+            image=ClusterImage,
+            log=RaftLog,
+            accept_hello=AsyncMock(),
+            step=Mock(),
+        )
+        await receiver.install(AsyncMock(receive=hang))
+
+    run_simulation(1, run)
+    assert "rejected a snapshot: timed out waiting for a snapshot chunk" in caplog.text
+
+
+@pytest.mark.parametrize("hanging", ["send", "receive"])
+def test_a_sender_that_times_out_logs_the_reason(hanging: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def run(simulation: Simulation) -> None:
+        stream = AsyncMock(cancel=Mock(), **{hanging: hang})
+        network = Mock(dial=lambda _: AsyncMock(open=lambda _: stream))
+        succeeded = asyncio.get_running_loop().create_future()
+        sender = SnapshotSender(
+            network,
+            hello_to=lambda _: RaftHello(),
+            image=lambda: (ClusterImage(), 1),
+            report=lambda _, outcome: succeeded.set_result(outcome),
+        )
+        sender.send(QuorumMember(coordinator_id=2), 1)
+        assert not await succeeded
+
+    run_simulation(1, run)
+    assert "could not send a snapshot to coordinator 2: timed out" in caplog.text
