@@ -26,6 +26,9 @@ R_co = TypeVar("R_co", bound=Message, covariant=True)
 Q_contra = TypeVar("Q_contra", bound=Message, contravariant=True)
 R_contra = TypeVar("R_contra", bound=Message, contravariant=True)
 
+MESSAGE_BYTES: Final = 64
+"""The bytes added to each message's size for flow control, so that empty messages count too."""
+
 Pieces = tuple[bytes, ...]
 """A serialized message kept in pieces, so that its large fields need not be copied."""
 

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from streamkeep_common.seams.network import RpcError
+from streamkeep_common.seams.network import MESSAGE_BYTES, RpcError
 from streamkeep_common.tasks import start_task
 
 READ_AHEAD_BYTES: Final = 64 * 1024
@@ -62,7 +62,7 @@ class Reader:
         while self._credit > 0 and isinstance(message, bytes):
             message = await self._read()
             self._messages.append(message)
-            self._credit -= len(message) if isinstance(message, bytes) else 0
+            self._credit -= len(message) + MESSAGE_BYTES if isinstance(message, bytes) else 0
             if self._arrival is not None and not self._arrival.done():
                 self._arrival.set_result(None)
         self._task = None

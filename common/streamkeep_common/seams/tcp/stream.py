@@ -8,14 +8,12 @@ from collections import deque
 from typing import Final, cast
 
 from streamkeep_common.limits import KIB, MIB
-from streamkeep_common.seams.network import RpcError
+from streamkeep_common.seams.network import MESSAGE_BYTES, RpcError
 from streamkeep_common.seams.tcp.addresses import DEAD_AFTER_MS, extend_user_timeout, notice_dead_peer
 from streamkeep_common.seams.tcp.frames import HEADER, Frame, FrameError, FrameReader, Kind
 
 WINDOW_BYTES: Final = MIB
 """Reading from the socket pauses when this many bytes are unread. The last message may exceed the limit."""
-MESSAGE_BYTES: Final = 64
-"""The bytes added to each message's size for flow control, so that empty messages count too."""
 
 MESSAGES_IN_A_ROW: Final = 32
 """How many queued messages a receiver may take before it yields to other asyncio tasks."""

@@ -15,6 +15,7 @@ from streamkeep_common import methods
 from streamkeep_common.limits import MAX_MESSAGE_BYTES
 from streamkeep_common.seams import CallInfo, Listener, RpcError, ServerStream, Service, Status
 from streamkeep_common.seams.real.network import GrpcNetwork
+from streamkeep_common.seams.real.network_read import READ_AHEAD_BYTES, Reader
 from streamkeep_common.seams.real.network_wire import CLIENT_OPTIONS, SERVER_OPTIONS
 from streamkeep_proto.v1 import broker_pb2, coordinator_pb2
 from tests.unit.common.seams.real_service import ASK, TALK, assert_serves, listening
@@ -248,3 +249,18 @@ async def test_an_address_that_is_none_is_an_os_error() -> None:
 def test_a_channel_retries_a_lost_server_several_times_a_second() -> None:
     options = dict(CLIENT_OPTIONS)
     assert options["grpc.initial_reconnect_backoff_ms"] <= options["grpc.max_reconnect_backoff_ms"] <= 250
+
+
+@pytest.mark.parametrize("message", [b"", b"x"])
+async def test_read_ahead_is_bounded_for_empty_and_tiny_messages(message: bytes) -> None:
+    unread = [message] * READ_AHEAD_BYTES
+
+    async def read() -> bytes | None:
+        return unread.pop() if unread else None
+
+    reader = Reader(read)
+    assert await reader.next() == message
+    assert READ_AHEAD_BYTES - len(unread) <= 1024
+    for _ in range(READ_AHEAD_BYTES - 1):
+        assert await reader.next() == message
+    assert await reader.next() is None
