@@ -81,17 +81,19 @@ def _check_columns(records: Records, record_count: int) -> None:
         _check_headers(records.headers, record_count)
 
 
-def _check_nulls(nulls: Sequence[int], column: Sequence[bytes], name: str) -> None:
-    _check_rising(nulls, len(column), f"null {name}")
+def _check_nulls(nulls: Sequence[int], column: Sequence[bytes], name: str, owner: str = "the batch") -> None:
+    _check_rising(nulls, len(column), f"{owner}'s list of null {name}s")
     for index in nulls:
         if column[index]:
             raise InvalidBatchError(
-                f"{name} {index} is listed as null in the batch, so it must be empty, but it contains data"
+                f"{name} {index} is listed as null in {owner}, so it must be empty, but it contains data"
             )
 
 
 def _check_headers(headers: Sequence[RecordHeaders], record_count: int) -> None:
-    _check_rising([entry.index for entry in headers], record_count, "header")
+    _check_rising(
+        [entry.index for entry in headers], record_count, "the batch's list of records with headers"
+    )
     total = 0
     for entry in headers:
         count = len(entry.names)
@@ -100,7 +102,7 @@ def _check_headers(headers: Sequence[RecordHeaders], record_count: int) -> None:
                 f"record {entry.index} has {count} header names but {len(entry.values)} values"
             )
         if entry.null_values:
-            _check_nulls(entry.null_values, entry.values, f"record {entry.index}: header value")
+            _check_nulls(entry.null_values, entry.values, "header value", f"record {entry.index}")
         if count > MAX_HEADERS_PER_RECORD:
             raise InvalidBatchError(
                 f"record {entry.index} has {count} headers; the limit is {MAX_HEADERS_PER_RECORD}"
@@ -110,13 +112,12 @@ def _check_headers(headers: Sequence[RecordHeaders], record_count: int) -> None:
         raise InvalidBatchError(f"the batch has {total} headers; the limit is {MAX_HEADERS_PER_BATCH}")
 
 
-def _check_rising(indexes: Sequence[int], bound: int, name: str) -> None:
+def _check_rising(indexes: Sequence[int], bound: int, list_name: str) -> None:
     previous = -1
     for index in indexes:
         if not previous < index < bound:
             raise InvalidBatchError(
-                f"the batch's list of {name}s has an invalid record index {index}: indexes must ascend and "
-                f"be below {bound}"
+                f"{list_name} has an invalid index {index}: indexes must ascend and be below {bound}"
             )
         previous = index
 

@@ -308,3 +308,26 @@ def test_an_empty_key_is_a_key() -> None:
         base_sequence=0,
     )
     check(batch, cleanup_policy="compact")
+
+
+def with_null_header(value: bytes, index: int) -> Records:
+    return Records(values=[b""], headers=[RecordHeaders(names=["a"], values=[value], null_values=[index])])
+
+
+@pytest.mark.parametrize(
+    ("records", "message"),
+    [
+        (Records(values=[b""], null_keys=[1]), "the batch's list of null keys has an invalid index 1"),
+        (Records(values=[b""], null_values=[1]), "the batch's list of null values has an invalid index 1"),
+        (Records(values=[b"a"], null_values=[0]), "value 0 is listed as null in the batch,"),
+        (
+            Records(values=[b""], headers=[RecordHeaders(index=1)]),
+            "the batch's list of records with headers has an invalid index 1",
+        ),
+        (with_null_header(b"", 1), "record 0's list of null header values has an invalid index 1"),
+        (with_null_header(b"a", 0), "header value 0 is listed as null in record 0,"),
+    ],
+)
+def test_an_invalid_index_is_reported_with_the_list_that_holds_it(records: Records, message: str) -> None:
+    with pytest.raises(InvalidBatchError, match=message):
+        check(produced(records, record_count=1))
