@@ -92,6 +92,11 @@ class _Session:
         self.peer = peer
         self.reconciliation = Reconciliation()
 
+    @property
+    def was_assigned(self) -> bool:
+        """Whether the client has been sent an assignment in this session."""
+        return self.reconciliation.epoch > JOIN_EPOCH
+
     def send(self, response: MemberResponse) -> None:
         """Discard `response`. A Kafka client learns of changes from the reply to its next heartbeat."""
 
@@ -154,7 +159,7 @@ class HeartbeatMembers:
         )
         presence = self._consumers.presences.get((group.name, request.member_id))
         session = _Session(request.peer)
-        if presence is not None and isinstance(presence.stream, _Session):
+        if presence is not None and isinstance(presence.stream, _Session) and presence.stream.was_assigned:
             # This may be a delayed copy of the first join, so it does not prove that the client owns nothing.
             session = presence.stream
             session.reconciliation.forget_report(self._now_s())

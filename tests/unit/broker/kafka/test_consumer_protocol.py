@@ -1,12 +1,15 @@
 """ConsumerGroupHeartbeat and ConsumerGroupDescribe on a simulated cluster: error codes and timeouts."""
 
 import asyncio
+from unittest.mock import patch
 
 from streamkeep import Consumer
+from streamkeep_broker.groups import consumer_groups
 from streamkeep_broker.kafka.wire import consumer_groups as wire
 from streamkeep_broker.kafka.wire import group_offsets as offsets
 from streamkeep_broker.kafka.wire import groups
 from streamkeep_broker.kafka.wire.errors import ErrorCode
+from streamkeep_common.errors import DiskFullError
 from tests.support.kafka.group_member import RawConsumer, RawMember, commit, committed
 from tests.support.kafka.simulated import run_kafka_world
 from tests.support.kafka.transactions import Session, first_error
@@ -61,6 +64,14 @@ async def test_invalid_joins_are_refused_and_create_no_group(_world, client):
     ):
         assert await RawConsumer(client, GROUP, "a").join(**fields) == expected, fields
     assert (await describe(client)).error_code == ErrorCode.GROUP_ID_NOT_FOUND
+
+
+@simulated
+async def test_a_join_succeeds_when_it_is_retried_after_its_assignment_could_not_be_stored(_world, client):
+    member = RawConsumer(client, GROUP, "a")
+    with patch.object(consumer_groups, "rebalance", side_effect=DiskFullError("the disk is full")):
+        assert await member.join() == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert (await member.join(), member.epoch, member.partitions) == (0, 1, [0, 1])
 
 
 @simulated
