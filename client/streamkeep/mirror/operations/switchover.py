@@ -85,17 +85,30 @@ async def switchover(
             move = _Move(config, source, destination, report, progress)
             await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
         if moving and not dry_run:
-            old, new = await namesakes(source, moving), await namesakes(destination, moving)
-            pairs = [(old[each.name], new[each.name]) for each in moving]
-            for pair in pairs:
-                plans.check_promoted(*pair)
-            # Only the warnings are shared. The demotion would overwrite the promotion's other results.
-            demoted = Report(warnings=report.warnings)
-            await Demotion(config, source, destination, pairs, demoted, progress=progress).run()
+            await _demote(config, source, destination, moving, report, progress=progress)
 
     await with_retries(source, attempt)
     report.warnings = list(dict.fromkeys(report.warnings))  # A retry repeats its warnings.
     return report
+
+
+async def _demote(
+    config: LinkConfig,
+    source: Client,
+    destination: Client,
+    moved: Sequence[TopicInfo],
+    report: Report,
+    *,
+    progress: Progress,
+) -> None:
+    """Turn the source's copies of the `moved` topics into mirrors, and add any warnings to `report`."""
+    old, new = await namesakes(source, moved), await namesakes(destination, moved)
+    pairs = [(old[each.name], new[each.name]) for each in moved]
+    for pair in pairs:
+        plans.check_promoted(*pair)
+    # Only the warnings are shared. The demotion would overwrite the promotion's other results.
+    demoted = Report(warnings=report.warnings)
+    await Demotion(config, source, destination, pairs, demoted, progress=progress).run()
 
 
 class _Move:
