@@ -9,6 +9,7 @@ import click
 from streamctl.context_file import config_path
 from streamctl.contexts.target import Target, find_target
 from streamctl.errors import CommandError, ExitCode
+from streamctl.escaping import escape_text
 from streamctl.invocation import Invocation
 from streamctl.ui.output import confirm, is_colourful, note
 
@@ -30,7 +31,10 @@ def confirm_change(invocation: Invocation, question: str, *, yes: bool) -> None:
             ExitCode.USAGE,
         )
     answer = click.prompt(
-        f"{question}\nType {_tag(context.name)} to continue", err=True, default="", show_default=False
+        f"{escape_text(question)}\nType {_tag(context.name)} to continue",
+        err=True,
+        default="",
+        show_default=False,
     )
     if answer != context.name:
         raise click.Abort

@@ -68,7 +68,7 @@ def _write(invocation: Invocation, item: Item, *, with_records: bool) -> None:
     if invocation.is_data:
         emit_item(invocation, item_fields(item, with_records=with_records))
     elif item.kind is not Kind.DAMAGE:
-        click.echo(item_line(item))
+        click.echo(escape_line(item_line(item)))
         for line in record_lines(item) if with_records else ():
             click.echo(f"  {escape_line(line)}")
 

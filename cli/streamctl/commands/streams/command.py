@@ -11,6 +11,7 @@ from streamctl.commands.streams.loading import app_name, is_program, load_app, s
 from streamctl.completion import groups as complete_group
 from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode
+from streamctl.escaping import escape_text
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, yes_option
 from streamctl.reports.table import Table
 from streamctl.text import counted
@@ -104,7 +105,7 @@ def show(invocation: Invocation, /, *, target: str, mermaid: bool) -> None:
     if invocation.is_data:
         emit(invocation, {"app": name, "topology": topology})
     else:
-        click.echo(topology)
+        click.echo(escape_text(topology))
 
 
 @streams.command(cls=WatchedCommand)

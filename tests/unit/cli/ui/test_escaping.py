@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import re
 import subprocess
@@ -11,6 +12,8 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
+from streamctl.commands.server import coordinator_data
+from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError
 from streamctl.formats.format_string import compile_format
 from streamctl.formats.json_text import json_lines
@@ -18,6 +21,9 @@ from streamctl.invocation import Invocation
 from streamctl.reports.table import Table
 from streamctl.ui.command_groups import ClickFailure
 from streamctl.ui.output import emit, emit_item, note
+from streamkeep_coordinator.storage.identity import Identity
+from streamkeep_coordinator.storage.inspect import Item, Kind
+from tests.unit.cli.fake_admin import streamctl
 
 HOSTILE = "x\x1b]0;title\x07\x9b2J\r\x7f\u202e\nforged"
 CONTROLS = re.compile("[\x00-\x09\x0b-\x1f\x7f-\x9f\u202e]")
@@ -44,6 +50,35 @@ def test_notes_errors_and_streamed_items_are_escaped(capsys):
     shown = capsys.readouterr()
     assert not CONTROLS.search(shown.out + shown.err) and shown.err.count("title") == 2
     assert json.loads(shown.out) == HOSTILE
+
+
+@pytest.mark.parametrize("options", [[], ["--mermaid"]])
+def test_a_stored_topology_is_escaped(admin, monkeypatch, options):
+    async def stored_about(_cluster, _name):
+        return SimpleNamespace(text=HOSTILE, mermaid=HOSTILE)
+
+    monkeypatch.setattr("streamctl.commands.streams.command.stored_about", stored_about)
+    shown = streamctl("streams", "show", "app", *options).stdout
+    assert not CONTROLS.search(shown) and "title" in shown and shown.count("\n") == 2
+
+
+@pytest.mark.parametrize(("options", "answer"), [([], "y\n"), (["--danger"], "prod\n")])
+def test_a_request_for_confirmation_is_escaped(monkeypatch, capsys, options, answer):
+    assert streamctl("context", "add", "prod", "a:1", *options).exit_code == 0
+    assert streamctl("context", "use", "prod").exit_code == 0
+    monkeypatch.setattr("sys.stdin", io.StringIO(answer))
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    confirm_change(Invocation(), HOSTILE, yes=False)
+    shown = capsys.readouterr().err
+    assert not CONTROLS.search(shown) and "title" in shown
+
+
+def test_a_dump_of_a_coordinators_files_is_escaped(capsys):
+    identity = Identity(1, bytes(16), HOSTILE, 1)
+    item = Item(file="identity", byte=0, size=1, kind=Kind.IDENTITY, identity=identity)
+    coordinator_data._write(Invocation(), item, with_records=False)
+    shown = capsys.readouterr().out
+    assert not CONTROLS.search(shown) and "title" in shown and "\nforged" not in shown
 
 
 def test_records_are_escaped_for_a_terminal_but_the_format_and_sizes_are_not():
