@@ -97,7 +97,8 @@ def produce(
     streamctl bench produce speed --size 1000
     streamctl bench consume speed
 
-    The reported times run from sending a chunk of 1,000 records until all of them are acknowledged.
+    The reported times run from sending a chunk of 1,000 records until all of them are acknowledged. With
+    --rate, a chunk holds at most a tenth of a second's records.
     """
 
     async def work(cluster: Cluster, measurement: Measurement) -> None:

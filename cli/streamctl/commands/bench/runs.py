@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -22,7 +23,9 @@ if TYPE_CHECKING:
     from streamkeep.producer.options import Compression
 
 CHUNK_RECORDS = 1_000
-"""The number of records that are sent and timed together."""
+"""The maximum number of records that are sent and timed together."""
+CHUNK_S = 0.1
+"""With a limited rate, a chunk holds only the records that are due in this time, but at least one."""
 MARK_BYTES = 16
 """The size of the value prefix that identifies a latency test record: a random id and a sequence number."""
 
@@ -56,7 +59,8 @@ async def produce(
     """Send random records without keys, timing each chunk until its last record is acknowledged."""
     clock, progress = measurement.clock, measurement.progress
     progress.total = load.records or 0
-    values = [os.urandom(load.size_bytes) for _ in range(min(load.records or CHUNK_RECORDS, CHUNK_RECORDS))]
+    chunk = max(int(min(CHUNK_RECORDS, load.rate * CHUNK_S)), 1) if load.rate else CHUNK_RECORDS
+    values = [os.urandom(load.size_bytes) for _ in range(min(load.records or chunk, chunk))]
 
     async def settled(deliveries: Deliveries, sent_s: float) -> None:
         await deliveries
@@ -69,25 +73,24 @@ async def produce(
         sent = 0
         with measurement.timed("acknowledged"):
             async with asyncio.TaskGroup() as group:
-                while _should_continue(load, sent, measurement.seconds):
+                while await _wait_to_send(measurement, load, sent):
                     some = values if load.records is None else values[: load.records - sent]
-                    await _keep_pace(measurement, load, sent)
                     sent_s = clock.monotonic()
                     group.create_task(settled(await producer.send_many(topic, some), sent_s))
                     sent += len(some)
 
 
-def _should_continue(load: Load, sent: int, seconds: float) -> bool:
-    return seconds < load.seconds if load.records is None else sent < load.records
+async def _wait_to_send(measurement: Measurement, load: Load, sent: int) -> bool:
+    """Wait until the next record is due after `sent` records. Returns False if the workload ends first.
 
-
-async def _keep_pace(measurement: Measurement, load: Load, sent: int) -> None:
-    """Sleep as long as needed to keep to the workload's rate, given that `sent` records have been sent.
-
-    This always lets other tasks run, even if no delay is needed.
+    Other tasks get to run even if the record is already due.
     """
-    ahead_s = sent / load.rate - measurement.seconds if load.rate else 0.0
-    await asyncio.sleep(max(ahead_s, 0.0))
+    if sent == load.records:
+        return False
+    due_s = sent / load.rate if load.rate else 0.0
+    end_s = load.seconds if load.records is None else math.inf
+    await asyncio.sleep(max(min(due_s, end_s) - measurement.seconds, 0.0))
+    return max(due_s, measurement.seconds) < end_s
 
 
 async def consume(cluster: Cluster, measurement: Measurement, topic: str, records: int | None) -> None:
@@ -143,9 +146,8 @@ async def latency(
             reading = asyncio.create_task(_read(consumer, sent_s, measurement.times_ms["read"]))
             try:
                 for number in count():
-                    if not _should_continue(load, number, measurement.seconds):
+                    if not await _wait_to_send(measurement, load, number):
                         break
-                    await _keep_pace(measurement, load, number)
                     mark = run + number.to_bytes(MARK_BYTES // 2, "big")
                     sent_s[mark] = now_s = clock.monotonic()
                     await (await producer.send(topic, mark.ljust(load.size_bytes, b".")))
