@@ -93,6 +93,7 @@ def remove(invocation: Invocation, /, *, number: int, yes: bool, dry_run: bool) 
     """Remove a coordinator from the quorum permanently. Asks for confirmation on a terminal.
 
     The coordinator does not have to be running. If it is, it reports its removal and stops serving requests.
+    JSON and YAML output show the quorum afterwards, which --dry-run leaves unchanged.
     """
     from streamctl.commands.quorum.membership import describe_removal
     from streamctl.connection import ask
@@ -101,10 +102,10 @@ def remove(invocation: Invocation, /, *, number: int, yes: bool, dry_run: bool) 
     consequence = describe_removal(found, number)
     if dry_run:
         note(f"Would remove {consequence}.")
-        return
-    confirm_change(invocation, f"Remove {consequence}?", yes=yes)
-    ask(invocation, lambda cluster: cluster.admin.remove_coordinator(number))
-    note(f"Removed {consequence}.")
+    else:
+        confirm_change(invocation, f"Remove {consequence}?", yes=yes)
+        ask(invocation, lambda cluster: cluster.admin.remove_coordinator(number))
+        note(f"Removed {consequence}.")
     if invocation.is_data:
         _show(invocation, ask(invocation, lambda cluster: cluster.quorum()))
 

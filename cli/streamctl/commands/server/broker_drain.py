@@ -10,7 +10,7 @@ from streamctl.commands.server.broker_show import broker_argument
 from streamctl.contexts.danger import confirm_change
 from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation, yes_option
 from streamctl.text import counted
-from streamctl.ui.output import note
+from streamctl.ui.output import emit, note
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -72,10 +72,12 @@ async def _drain(invocation: Invocation, cluster: Cluster, number: int, *, wait:
     note(f"Broker {number} gets no new replicas.")
     if not wait:
         moves = await begin_draining(cluster, number)
-        note(plan_summary(moves, is_dry=False))
+    if invocation.is_data:
+        emit(invocation, [move.fields() for move in moves])
+    note(plan_summary(moves, is_dry=False))
+    if not wait:
         check_plan(moves)  # without --wait, failed moves are not retried
         return
-    note(plan_summary(moves, is_dry=False))
     warn_if_truncated(moves)
     await until_drained(cluster, number, stall_timeout_s=invocation.stall_timeout_s)
     note(f"Broker {number} is empty.")

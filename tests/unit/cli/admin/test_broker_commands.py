@@ -186,3 +186,16 @@ def test_a_broker_that_is_not_stopped_is_not_forgotten(admin: FakeAdmin) -> None
     result = streamctl("broker", "decommission", "2", "--yes", "--timeout", "0.1")
     assert result.exit_code == ExitCode.UNAVAILABLE and "run this command again" in result.stderr
     assert "remove" not in [each[0] for each in admin.asked]
+
+
+@pytest.mark.parametrize("command", [["drain"], ["drain", "--no-wait"], ["decommission", "--yes"]])
+@pytest.mark.parametrize("options", [[], ["--dry-run"]])
+@pytest.mark.parametrize("count", [0, 1])
+def test_emptying_a_broker_prints_its_moves_as_json(
+    admin: FakeAdmin, command: list[str], options: list[str], count: int
+) -> None:
+    admin.outcomes = [[outcome()] * count]
+    admin.brokers = [[broker(1, fenced=True)]]
+    result = streamctl("broker", *command, "1", *options, "-o", "json")
+    assert result.exit_code == 0, result.stderr
+    assert [move["topic"] for move in json.loads(result.stdout)] == ["t"] * count

@@ -199,6 +199,12 @@ def test_remove_says_what_is_left(admin: FakeAdmin) -> None:
     assert admin.asked == [("remove", 3)]
 
 
+def test_a_dry_removal_prints_the_unchanged_quorum_as_json(admin: FakeAdmin) -> None:
+    dry = streamctl("quorum", "remove", "3", "--dry-run", "-o", "json")
+    assert json.loads(dry.stdout) == json.loads(streamctl("quorum", "status", "-o", "json").stdout)
+    assert not admin.asked
+
+
 def test_a_learner_can_be_removed_and_the_last_voter_cannot(admin: FakeAdmin) -> None:
     assert "a learner; 3 voters stay" in streamctl("quorum", "remove", "4", "--dry-run").stderr
     assert streamctl("quorum", "remove", "9").exit_code == ExitCode.NOT_FOUND
