@@ -41,7 +41,9 @@ def test_the_last_n_records_skip_markers_and_aborted_records_in_every_command(st
                     raise LookupError
     assert streamctl.process("consume", "ledger", "-O", "-2", "-e").out == b"b\nc\n"
     assert streamctl.process("consume", "ledger", "-O", "-9", "-n", "1").out == b"a\n"
-    streamctl("records", "delete", "ledger", "--before", "-2", "--yes")
+    for option, verb in (("--dry-run", "Would delete"), ("--yes", "Deleted")):
+        deletion = streamctl("records", "delete", "ledger", "--before", "-2", option)
+        assert f"{verb} up to 2 records" in deletion.err, "one record and its commit marker"
     assert streamctl.process("consume", "ledger", "-e").out == b"b\nc\n"
 
 

@@ -104,18 +104,22 @@ def delete(
     streamctl records delete test --before end                  all of them
 
     Deleted records become unreadable immediately. Disk space is freed when a whole segment has been deleted.
+    The reported counts are numbers of offsets, so a partition that is compacted or has transactions may lose
+    fewer records.
     """
-    from streamctl.commands.records.deletion import apply_deletions, deletions_table, plan_deletions
+    from streamctl.commands.records.deletion import (
+        apply_deletions,
+        deletions_summary,
+        deletions_table,
+        plan_deletions,
+    )
     from streamctl.connection import ask
 
     position = parse_position(before, "--before")
     planned = ask(invocation, lambda cluster: plan_deletions(cluster, names, position))
-    total = sum(each.records for each in planned)
-    what = f"{counted(total, 'record')} of {counted(len(planned), 'partition')}"
     done: list[Deletion] = planned
-    if not dry_run and total:
-        confirm_change(invocation, f"Delete {what}?", yes=yes)
+    if not dry_run and any(each.records for each in planned):
+        confirm_change(invocation, f"Delete {deletions_summary(planned)}?", yes=yes)
         done = ask(invocation, lambda cluster: apply_deletions(cluster, planned))
     emit(invocation, [each.fields() for each in done], deletions_table(done))
-    deleted = counted(sum(each.records for each in done), "record")
-    note(f"{'Would delete' if dry_run else 'Deleted'} {deleted} of {counted(len(done), 'partition')}.")
+    note(f"{'Would delete' if dry_run else 'Deleted'} {deletions_summary(done)}.")

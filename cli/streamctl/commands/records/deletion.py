@@ -10,6 +10,7 @@ from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.table import Table
 from streamctl.selection.offset_grammar import Position
 from streamctl.selection.partition_offsets import check_offsets, find_offsets, known_offsets, named_partitions
+from streamctl.text import counted
 from streamkeep import StreamkeepError, TopicPartition
 
 if TYPE_CHECKING:
@@ -26,6 +27,7 @@ class Deletion:
 
     @property
     def records(self) -> int:
+        """The number of offsets. There are fewer records after compaction or with transactions."""
         return self.before_offset - self.from_offset
 
     def fields(self) -> dict[str, object]:
@@ -76,6 +78,12 @@ async def apply_deletions(cluster: Cluster, planned: Sequence[Deletion]) -> list
     return [
         replace(each, before_offset=starts.get(each.topic_partition, each.before_offset)) for each in planned
     ]
+
+
+def deletions_summary(deletions: Sequence[Deletion]) -> str:
+    """Return a summary such as `up to 1,000 records of 2 partitions`."""
+    total = sum(each.records for each in deletions)
+    return f"{'up to ' if total else ''}{counted(total, 'record')} of {counted(len(deletions), 'partition')}"
 
 
 def deletions_table(deletions: Sequence[Deletion]) -> Table:
