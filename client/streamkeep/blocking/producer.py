@@ -399,11 +399,6 @@ class Producer(Handle, Generic[K, V]):
         if partition is not None:
             partition = partition_number(partition)
             if not 0 <= partition < count:
-                if not waits:
-                    raise UnknownPartitionError(
-                        f"topic '{topic}' has partitions 0 to {count - 1}, not {partition}",
-                        advice="If partitions were added to the topic, call partitions_for() first.",
-                    )
                 self._check_partition(topic, partition)
         return (value, key, pairs, timestamp_ms, partition), size
 

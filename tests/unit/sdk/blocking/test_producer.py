@@ -205,15 +205,3 @@ def test_a_deleted_topic_fails_what_is_on_its_way_and_is_refused_then(cluster: C
                 producer.send(topic, b"v").result()
         with pytest.raises(UnknownTopicError):
             producer.send(topic, b"v").result()
-
-
-@pytest.mark.parametrize("partition", [-1, 1])
-def test_send_nowait_rejects_an_unknown_partition_without_a_metadata_refresh(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, partition: int
-) -> None:
-    topic = cluster.topic()
-    with Producer(cluster.bootstrap) as producer:
-        producer.partitions_for(topic)
-        monkeypatch.setattr(producer, "partitions_for", lambda _: pytest.fail("waited for metadata"))
-        with pytest.raises(UnknownPartitionError, match="0 to 0"):
-            producer.send_nowait(topic, b"v", partition=partition)
