@@ -111,3 +111,20 @@ async def test_a_switchover_from_kafka_leaves_no_selected_topic_behind(regions):
         await regions.operate(move, config)
     assert await regions.west.state("t") == "mirror"
     assert (await regions.operate(move, config, topics=["t"])).topics == ["t"]
+
+
+@in_two_regions
+async def test_a_switchover_from_kafka_refuses_a_recreated_topic_with_the_same_offsets(regions):
+    def move(config, source, destination):
+        return switchover_from_kafka(config, ClusterSource(source, config), destination)
+
+    east, config = regions.east, regions.config("*")
+    await east.admin.create_topic("t", partitions=1)
+    await east.write("t", [b"old"])
+    await regions.run_link(config, topics=["t"])
+    await east.admin.delete_topic("t")
+    await east.admin.create_topic("t", partitions=1)
+    await east.write("t", [b"new"])
+    with pytest.raises(MirrorOperationError, match="not the topic that the destination has copied"):
+        await regions.operate(move, config)
+    assert await regions.west.state("t") == "mirror"

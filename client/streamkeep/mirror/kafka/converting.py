@@ -63,6 +63,14 @@ class KafkaConfig(NamedTuple):
     is_own: bool
 
 
+_KEEP_FOREVER = (
+    KafkaConfig("cleanup.policy", "delete", is_own=True),
+    KafkaConfig("retention.ms", "-1", is_own=True),
+    KafkaConfig("retention.bytes", "-1", is_own=True),
+)
+"""The equivalent of an empty `cleanup.policy`, with which Kafka never deletes a topic's records."""
+
+
 def chunks_of(
     records: Iterable[KafkaRecord], offset: int, end_offset: int, *, codec: Codec, now_ms: int
 ) -> Iterator[Chunk]:
@@ -133,8 +141,11 @@ def settings_of(configs: Iterable[KafkaConfig]) -> tuple[dict[str, str], list[st
     """Convert a Kafka topic's configs to Streamkeep settings. Returns the settings that differ from
     Streamkeep's defaults, and, as NAME=VALUE, the configs set on the topic that cannot be converted.
     """
+    by_name = {config.name: config for config in configs}
+    if "cleanup.policy" in by_name and not by_name["cleanup.policy"].value.strip():
+        by_name |= {config.name: config for config in _KEEP_FOREVER}
     settings, unmapped = {}, []
-    for config in configs:
+    for config in by_name.values():
         if (row := TOPIC_CONFIGS.get(config.name)) is not None:
             with suppress(InvalidSettingError):
                 if (value := row.to_setting(config.value)) != _DEFAULTS[row.setting]:

@@ -138,11 +138,16 @@ def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
     """Raise MirrorOperationError unless `mirror` was copied from `source`, a topic of the other cluster."""
     origin_id = source.mirror.origin_id or source.topic_id
     if (origin_id, source.topic_id) != (mirror.mirror.origin_id, mirror.mirror.peer_topic_id):
-        raise MirrorOperationError(
-            f"topic {source.name} of the source cluster is not the topic that the destination has copied",
-            advice="If the topic was deleted and created again, leave it out by listing only the other "
-            "topics with --topic. Otherwise check the link file's source.",
-        )
+        raise other_topic_error(source.name)
+
+
+def other_topic_error(name: str) -> MirrorOperationError:
+    """Return the error for a source topic that has the name of a mirror, but was not copied to it."""
+    return MirrorOperationError(
+        f"topic {name} of the source cluster is not the topic that the destination has copied",
+        advice="If the topic was deleted and created again, leave it out by listing only the other "
+        "topics with --topic. Otherwise check the link file's source.",
+    )
 
 
 def plan_failback(

@@ -319,6 +319,9 @@ async def _kafka_positions(
             f"Kafka no longer has {listed(gone)}",
             advice="Use --topic to select only topics that still exist, or use a failover.",
         )
+    for mirror in mirrors:
+        if described[mirror.name].topic_id != mirror.mirror.peer_topic_id:
+            raise plans.other_topic_error(mirror.name)
     point = await source.take_point([described[each] for each in sorted(names)])
     if groups := [each.group for each in point.groups if config.selects_group(each.group)]:
         _check_inactive(await source.active_groups(groups))

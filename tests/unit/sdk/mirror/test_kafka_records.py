@@ -65,3 +65,13 @@ def test_known_configs_are_mapped_and_the_topics_other_ones_are_listed():
     ]
     mapped = {"cleanup_policy": "compact", "retention_ms": "5000"}
     assert settings_of(configs) == (mapped, ["flush.ms=10", "segment.ms=soon"])
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_topic_without_a_cleanup_policy_keeps_its_records_whatever_its_retention(order):
+    configs = [
+        KafkaConfig("cleanup.policy", "", is_own=True),
+        KafkaConfig("retention.ms", "5000", is_own=False),
+        KafkaConfig("retention.bytes", "100000000", is_own=True),
+    ]
+    assert settings_of(configs[::order]) == ({"retention_ms": "-1"}, [])
