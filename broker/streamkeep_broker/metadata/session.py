@@ -12,7 +12,6 @@ import asyncio
 import logging
 import random
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import TypeVar
 
 from google.protobuf.message import Message
@@ -36,7 +35,7 @@ from streamkeep_common.methods import ALLOCATE_PRODUCER_IDS
 from streamkeep_common.reconnecting import receive_within
 from streamkeep_common.retry import Backoff, RetryPolicy, call_with_retries
 from streamkeep_common.seams import Channel, Clock, Network, RpcError, Status, UnaryMethod
-from streamkeep_common.seams.running_time import RunningTimeout
+from streamkeep_common.seams.running_time import RunningTimer
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_halves, run_watched, start_task
 from streamkeep_proto.v1.coordinator_pb2 import (
     AllocateProducerIdsRequest,
@@ -107,6 +106,11 @@ class Session:
         self._channel: Channel | None = None
         self._latest: OpenSession | None = None
         """The most recently opened session. Its connection is kept even after the session has ended."""
+        self._heartbeats: asyncio.Task[None] | None = None
+        """The task that sends the latest session's heartbeats.
+
+        It keeps running when the broker gives up on that session, because cancelling a send ends the stream.
+        """
         self._is_proven = False
         self._confirmed_at = clock.monotonic()
         self._in_use_since: float | None = None
@@ -221,21 +225,20 @@ class Session:
                 await self._clock.sleep(backoff.next_wait_s())
 
     async def _register(self) -> OpenSession:
-        lingering = None if self._latest is None else start_task(self._linger(self._latest))
-        try:
-            return await self._registrar.register()
-        finally:
-            await cancel_and_wait(lingering)
-
-    async def _linger(self, session: OpenSession) -> None:
-        """Keep sending heartbeats on the old session while the broker tries to open a new one.
+        """Open a new session, while the heartbeats on the old one continue.
 
         This keeps a slow coordinator from fencing the broker. The heartbeats stop after one session timeout,
         because a broker that hears from no coordinator for that long should be fenced.
         """
-        with suppress(RpcError, TimeoutError):
-            async with RunningTimeout(self.timeout_s):
-                await self._write_heartbeats(session)
+        heartbeats, self._heartbeats = self._heartbeats, None
+        if heartbeats is None:
+            return await self._registrar.register()
+        timer = RunningTimer(self.timeout_s, heartbeats.cancel)
+        try:
+            return await self._registrar.register()
+        finally:
+            timer.cancel()
+            await cancel_and_wait(heartbeats)
 
     def _may_retry(self, error: StreamkeepError) -> bool:
         if isinstance(error, BrokerIdInUseError):
@@ -257,9 +260,10 @@ class Session:
         try:
             self._channel = session.channel
             await self._on_registered(session.registered, session.address)
+            self._heartbeats = start_task(self._write_heartbeats(session))
             await run_halves(
                 self._read(session.stream, _silence_s(session.registered)),
-                self._write_heartbeats(session),
+                _wait_without_cancelling(self._heartbeats),
             )
         except RpcError as error:
             _logger.info("the session with the coordinator at %s broke: %s", session.address, error)
@@ -277,8 +281,12 @@ class Session:
 
     async def _replace_latest(self, session: OpenSession | None) -> None:
         old, self._latest = self._latest, session
-        if old is not None:
-            await old.channel.close()
+        heartbeats, self._heartbeats = self._heartbeats, None
+        try:
+            await cancel_and_wait(heartbeats)
+        finally:
+            if old is not None:
+                await old.channel.close()
 
     async def _read(self, stream: SessionStream, silence_s: float) -> None:
         while True:
@@ -315,6 +323,12 @@ class Session:
             heartbeat.wants_shutdown = self._wants_shutdown
             await session.stream.send(SessionRequest(heartbeat=heartbeat))
             await self._heartbeat_due.wait(session.registered.heartbeat_interval_ms / 1000)
+
+
+async def _wait_without_cancelling(task: asyncio.Task[None]) -> None:
+    """Wait for the task and raise its error, if any. Cancelling this call leaves the task running."""
+    await asyncio.wait([task])
+    task.result()
 
 
 def _silence_s(registered: BrokerRegistered) -> float:

@@ -9,8 +9,11 @@ from pathlib import Path
 import pytest
 
 from streamkeep import Admin, Producer
+from streamkeep_broker.metadata.coordinators import Registrar
+from streamkeep_proto.v1.coordinator_pb2 import SessionRequest
 from tests.acceptance.replication.status import all_in_sync, topic_when
 from tests.sim.disk import SimDisk
+from tests.sim.network.stream import SimClientStream
 from tests.sim.simulation import run_simulation
 from tests.sim.whole_cluster import WholeCluster
 from tests.sim.workers import SimWorker, SimWorkers
@@ -128,6 +131,37 @@ def test_load_on_all_replicas_changes_no_leader_and_no_isr(load, seed):
 @pytest.mark.parametrize("load", [stalled_disks, stalled_coordinator_and_slow_broker])
 def test_load_that_costs_a_follower_its_place_in_the_isr_still_changes_no_leader(load, seed):
     check_unchanged("leader_epoch", load, seed=seed, coordinators=1)
+
+
+def test_a_broker_keeps_its_old_session_if_it_gives_up_on_it_while_sending_a_heartbeat(monkeypatch):
+    """A gRPC send takes several event loop iterations, and cancelling it ends the stream."""
+    send, register = SimClientStream.send, Registrar.register
+    slow_streams = []
+
+    async def send_slowly(stream, message):
+        await send(stream, message)
+        if isinstance(message, SessionRequest) and message.register.broker_id == 1:
+            slow_streams.append(stream)
+        elif stream in slow_streams:
+            try:
+                await asyncio.sleep(0.3)
+            except asyncio.CancelledError:
+                stream.cancel()
+                raise
+
+    async def register_slowly(registrar):
+        if registrar._registration().broker_id == 1:
+            await asyncio.sleep(2.0)
+        return await register(registrar)
+
+    async def stalled_coordinator(cluster, _rng):
+        monkeypatch.setattr(Registrar, "register", register_slowly)
+        cluster.coordinators[1].machine.process.pause()
+        await asyncio.sleep(1.2)
+        cluster.coordinators[1].machine.process.resume()
+
+    monkeypatch.setattr(SimClientStream, "send", send_slowly)
+    check_unchanged("leader_epoch", stalled_coordinator, seed=0, coordinators=1)
 
 
 @pytest.mark.parametrize(
