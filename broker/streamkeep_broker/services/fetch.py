@@ -147,7 +147,7 @@ class FetchStream:
         self._throttle = StreamThrottle(access.throttling, stream.info, FETCH_BYTES)
 
     async def run(self) -> None:
-        """Serve the stream until it ends, and then remove all its readers."""
+        """Serve the client's fetch stream until it ends, and then stop reading all of its partitions."""
         try:
             await self._sender.run(self._read(), self._write())
         finally:

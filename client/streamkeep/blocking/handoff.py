@@ -128,9 +128,11 @@ class Handoff(Cursor):
         await self.member.commit(offsets, has_failed=has_failed)
 
     async def stop_processing(self, loop: Outcome, *, has_failed: bool) -> None:
-        """Record that the application's thread has stopped reading, so that a final commit covers only the
-        records that it processed. `loop` says how its `for` loop ended, and `has_failed` whether it may have
-        failed on the last records.
+        """Record that the application has stopped reading, so that the final commit covers only processed
+        records.
+
+        `loop` says how the application's `for` loop ended. `has_failed` is true if the application may have
+        failed while processing the last records.
         """
         if self.member.commits is not None and not self.member.is_closed:
             self._snapshot()

@@ -45,10 +45,10 @@ class Rules(NamedTuple):
     now_ms: int
     delete_retention_ms: int
     cleaned_end: int
-    """The offset up to which this replica has compacted the log in earlier passes.
+    """The offset up to which this replica has already compacted the log.
 
-    For tombstones at or above it, `delete_retention_ms` counts from this pass, even if the leader compacted
-    them earlier.
+    A tombstone at or above this offset is being compacted here for the first time, so its
+    `delete_retention_ms` starts now. That holds even if the leader compacted the tombstone earlier.
     """
     drop_below: int
     """Tombstones at or above this offset must be kept, because some follower may still need them."""

@@ -21,7 +21,7 @@ Consumers read these bytes first if the follower becomes the leader.
 _STEP_BYTES = MIB
 # Each MiB slows the flush by 0.1 ms, and a former leader may have its whole active segment cached.
 _MOST_BYTES = 8 * MIB
-"""The most bytes of a follower's data that one flush evicts from the page cache."""
+"""After a flush, a follower evicts its older data from the page cache. This limits one such eviction."""
 
 
 class Unread(NamedTuple):

@@ -27,7 +27,10 @@ class Deletion:
 
     @property
     def records(self) -> int:
-        """The number of offsets. There are fewer records after compaction or with transactions."""
+        """An upper bound on the records that are deleted: the number of offsets in the deleted range.
+
+        Compaction and transaction markers leave offsets that have no record.
+        """
         return self.before_offset - self.from_offset
 
     def fields(self) -> dict[str, object]:

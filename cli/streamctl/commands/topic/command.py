@@ -232,6 +232,7 @@ def alter(
     streamctl topic alter flights --replication-factor 3 --dry-run    preview
 
     Adding partitions may change the partition to which a key is sent.
+    With --replication-factor, the JSON output is a list of moves, as for `partition reassign`.
     """
     from streamctl.commands.topic.changes import TopicChanges, change_topic
     from streamctl.connection import ask

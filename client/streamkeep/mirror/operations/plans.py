@@ -153,10 +153,10 @@ def other_topic_error(name: str) -> MirrorOperationError:
 def plan_failback(
     sources: Mapping[str, TopicInfo], promoted: Collection[TopicInfo], *, is_whole_link: bool
 ) -> tuple[list[tuple[TopicInfo, TopicInfo]], Report]:
-    """Plan the reversal of mirroring after a failover. Returns (topic, topic that it will mirror) pairs and a
-    report for the user.
+    """Plan the reversal of mirroring after a failover. Returns pairs of topics, and a report for the user.
 
-    `sources` has the original cluster's topics by name, and `promoted` has the topics that took over. Raises
+    `sources` has the original cluster's topics by name, and `promoted` has the topics that took over. In each
+    pair, the first topic is in the original cluster and will mirror the second, promoted one. Raises
     MirrorOperationError if a pair cannot be reversed.
     """
     report, pairs = Report(), []
