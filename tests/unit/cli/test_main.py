@@ -204,8 +204,10 @@ def test_ctrl_c_at_a_question_is_an_interruption_and_no_is_an_answer(monkeypatch
         click.confirm("Delete it?", abort=True, err=True)
 
     def ask_who_interrupts() -> None:
-        monkeypatch.setattr("click.termui.visible_prompt_func", interrupt)
-        ask()
+        # Undone here, because a later undo would put the runner's replacement back for good.
+        with monkeypatch.context() as patched:
+            patched.setattr("click.termui.visible_prompt_func", interrupt)
+            ask()
 
     def interrupt(_prompt: str) -> str:
         raise KeyboardInterrupt
