@@ -50,16 +50,16 @@ async def count_torn_points(stage):
                 transaction.commit_offsets(consumer, {("in", 0): next(numbers)})
 
     async def take_later(number):
-        await stage.sleep(0.003 * number)
+        await stage.sleep(0.001 * number)
         return await take_point(stage, broker=number % 3 + 1)
 
     torn = 0
-    for number in range(12):
+    for number in range(48):
         await stage.sleep(0.5)
         point, _ = await asyncio.gather(take_later(number), commit_three())
         commits = {each.end_offset // 2 for each in point.topics[1].partitions}
         torn += commits != set(offsets_in(point).get("g", [0]))
-    assert min(commits) > 30
+    assert min(commits) > 138
     return torn
 
 
