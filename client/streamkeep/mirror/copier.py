@@ -214,10 +214,13 @@ class _Attempt:
             await self._save_and_cut(0, "the link has no saved leader epochs of the source")
         else:
             epoch = SourceEpoch(epoch=point.last_epoch, start_offset=point.end_offset - 1)
-            self._checkpoint = checkpoints.with_epochs(self._checkpoint, [epoch])
+            restored = checkpoints.with_epochs(self._checkpoint, [epoch])
             if point.end_offset < self._appender.end_offset:
-                await self._save_and_cut(point.end_offset, "the source's saved leader epochs have expired")
-            await self._commit(self._checkpoint)
+                # The epoch is committed together with the truncation. On its own, it would let a restore
+                # point count the records that are about to be removed.
+                reason = "the source's saved leader epochs have expired"
+                await self._save_and_cut(point.end_offset, reason, checkpoint=restored)
+            await self._commit(restored)
 
     async def _check_for_divergence(self) -> None:
         end = self._appender.end_offset
@@ -228,11 +231,14 @@ class _Attempt:
 
     # --- truncation ---
 
-    async def _save_and_cut(self, offset: int, reason: str) -> None:
+    async def _save_and_cut(
+        self, offset: int, reason: str, *, checkpoint: MirrorCheckpoint | None = None
+    ) -> None:
         topic, number = self._topic_partition
         start, end = self._appender.stored.log_start_offset, self._appender.end_offset
         await self._commit(self._checkpoint)
-        checkpoint = self._checkpoint
+        if checkpoint is None:
+            checkpoint = self._checkpoint
         label = f"{self._mirror.topic_id.hex()}-{checkpoint.seed_version}-{checkpoint.cuts}-{offset}-{end}"
         saved = await save_tail(self._destination.client, topic, number, max(offset, start), end, label=label)
         _logger.warning(
@@ -240,11 +246,11 @@ class _Attempt:
             *(self._topic_partition, end, offset, reason, saved, topic),
         )
         if offset <= start or offset < checkpoint.compacted_end:
-            await self._announce_cut(0, CUT_RESTART)
-        await self._announce_cut(offset, CUT_DIVERGED)
+            await self._announce_cut(checkpoint, 0, CUT_RESTART)
+        await self._announce_cut(checkpoint, offset, CUT_DIVERGED)
 
-    async def _announce_cut(self, offset: int, kind: CutKind.ValueType) -> None:
-        """Commit a checkpoint that records the decision to truncate the mirror at `offset`, and end the
+    async def _announce_cut(self, checkpoint: MirrorCheckpoint, offset: int, kind: CutKind.ValueType) -> None:
+        """Commit `checkpoint` together with the decision to truncate the mirror at `offset`, and end the
         attempt. The next attempt carries out the truncation.
         """
         cut = MirrorCut(
@@ -253,7 +259,7 @@ class _Attempt:
             kind=kind,
             leader_epoch=self._appender.stored.leader_epoch,
         )
-        await self._commit(checkpoints.with_cut(self._checkpoint, cut))
+        await self._commit(checkpoints.with_cut(checkpoint, cut))
         raise _CutAnnounced
 
     async def _finish_cut(self, *, is_empty: bool) -> None:
@@ -326,7 +332,7 @@ class _Attempt:
                 "markers that were not copied",
                 self._topic_partition,
             )
-            await self._announce_cut(0, CUT_RESTART)
+            await self._announce_cut(self._checkpoint, 0, CUT_RESTART)
 
     async def _prepare_for(self, chunk: Chunk, compacted_end: int) -> None:
         """Prepare the mirror partition for appending `chunk`.
@@ -347,13 +353,13 @@ class _Attempt:
                 *(end, chunk.base_offset - 1, self._topic_partition),
             )
         if chunk.base_offset - end > MAX_GAP:
-            await self._announce_cut(chunk.base_offset, CUT_RESTART)
+            await self._announce_cut(self._checkpoint, chunk.base_offset, CUT_RESTART)
         if chunk.base_offset > end:
             try:
                 self._appender.skip_to(chunk.base_offset, abort_open_transactions=True)
                 await self._appender.flush()
             except InvalidRequestError:  # The gap has no room for the abort markers.
-                await self._announce_cut(chunk.base_offset, CUT_RESTART)
+                await self._announce_cut(self._checkpoint, chunk.base_offset, CUT_RESTART)
 
     def _on_stored(self, reader: Reader, size_bytes: int) -> None:
         reader.release(size_bytes)

@@ -3,12 +3,13 @@
 import asyncio
 from contextlib import aclosing
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
 from streamkeep import Acl, Consumer, Producer, TopicPartition, errors
 from streamkeep.mirror import copier
-from streamkeep.mirror.diverged import LogReader
+from streamkeep.mirror.diverged import LogReader, save_tail
 from streamkeep.mirror.fetching import FrameFetcher
 from streamkeep.mirror.link import Link, open_source
 from streamkeep.mirror.operations.failover import failover
@@ -370,7 +371,13 @@ async def test_a_mirror_whose_source_epochs_have_expired_goes_on_from_the_stored
     await regions.sleep(0.1)
     await regions.stop_link(link)
     (await regions.west.admin.delete_groups(["__mirror.dr"])).values_or_raise()
-    await regions.run_link(config)
+
+    async def save_slowly(*arguments, **options):
+        await regions.sleep(5)  # No point may count the records that are about to be truncated.
+        return await save_tail(*arguments, **options)
+
+    with patch.object(copier, "save_tail", save_slowly):
+        await regions.run_link(config)
     assert await regions.west.values("t") == [numbered(0, 8)]
     assert await regions.west.values("t.diverged") == [numbered(5, 8)]
 
