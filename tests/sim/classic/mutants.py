@@ -48,6 +48,7 @@ MUTANTS = (
         "a commit is accepted from any member and generation",
         accept_any_commit,
         in_the_classic_group,
+        first_seed=37,
     ),
     Mutant(
         "classic-old-assignment",

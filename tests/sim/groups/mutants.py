@@ -121,6 +121,7 @@ MUTANTS = (
         "a partition is handed over before its last reader has let go of it",
         hand_over_before_release,
         in_the_simulated_group,
+        first_seed=159,
     ),
     Mutant(
         "commit-of-old-epoch",
