@@ -137,6 +137,7 @@ def test_a_broker_keeps_its_old_session_if_it_gives_up_on_it_while_sending_a_hea
     """A gRPC send takes several event loop iterations, and cancelling it ends the stream."""
     send, register = SimClientStream.send, Registrar.register
     slow_streams = []
+    send_s, register_s, stall_s = 0.3, 2.0, 1.2  # The injected delays, on the simulation's virtual clock.
 
     async def send_slowly(stream, message):
         await send(stream, message)
@@ -144,20 +145,20 @@ def test_a_broker_keeps_its_old_session_if_it_gives_up_on_it_while_sending_a_hea
             slow_streams.append(stream)
         elif stream in slow_streams:
             try:
-                await asyncio.sleep(0.3)
+                await asyncio.sleep(send_s)
             except asyncio.CancelledError:
                 stream.cancel()
                 raise
 
     async def register_slowly(registrar):
         if registrar._registration().broker_id == 1:
-            await asyncio.sleep(2.0)
+            await asyncio.sleep(register_s)
         return await register(registrar)
 
     async def stalled_coordinator(cluster, _rng):
         monkeypatch.setattr(Registrar, "register", register_slowly)
         cluster.coordinators[1].machine.process.pause()
-        await asyncio.sleep(1.2)
+        await asyncio.sleep(stall_s)
         cluster.coordinators[1].machine.process.resume()
 
     monkeypatch.setattr(SimClientStream, "send", send_slowly)
