@@ -84,7 +84,8 @@ class ReplicaHashesService:
 async def _hashed(partition: Partition, item: HashReplica) -> HashedFrames:
     """Hash the requested range of a replica's log.
 
-    A read error marks the replica as damaged, unless the log was suspended or its segments changed meanwhile.
+    A read error marks the replica as damaged, unless the log was suspended or its segments changed during
+    the read.
     """
     log = partition.log
     segments = log.segments

@@ -217,7 +217,7 @@ def _right_aligned(cells: Sequence[str]) -> Sequence[str]:
 
 
 async def _write_all(pieces: Iterator[str], session: Session, abort: Callable[[], None]) -> None:
-    """Write a query's output to stdout piece by piece, showing progress meanwhile. Ctrl-C stops the query.
+    """Write a query's output to stdout piece by piece, and show its progress. Ctrl-C stops the query.
 
     `abort` is called if interrupting the session does not stop the query promptly.
     """

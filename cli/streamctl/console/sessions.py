@@ -100,7 +100,7 @@ class Sessions:
             await self.end(min(own, key=lambda each: each.active_s))
 
     def find(self, session_id: str, *, is_activity: bool) -> Session | None:
-        """Return the session with this id, or None if there is none or it has expired.
+        """Return the session with this id, or None if it is unknown or has expired.
 
         With `is_activity`, the session's idle timeout is restarted.
         """

@@ -43,7 +43,7 @@ class Job(BaseJob[K, V]):
         self._settle(Reject(reason))
 
     def release(self) -> None:
-        """Hand the job back for any worker to take at once, without counting a delivery."""
+        """Hand the job back for any worker to take immediately, without counting a delivery."""
         self._settle("released")
 
     def _settle(self, verdict: Verdict) -> None:

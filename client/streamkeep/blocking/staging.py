@@ -1,6 +1,6 @@
 """The queue through which a blocking producer's threads pass records to the background event loop.
 
-Threads append records, and block while the queue is full. The event loop takes all of the records at once.
+Threads append records, and block while the queue is full. The event loop takes all queued records together.
 Only the first record after an idle period wakes the loop, which then polls the queue until it finds it empty
 (see `Pump`).
 """

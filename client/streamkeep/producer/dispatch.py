@@ -1,6 +1,6 @@
 """Chooses the batches for the next request to one broker, and tracks the requests in flight.
 
-A closed batch is ready at once. All open batches become ready together, when either
+A closed batch is ready immediately. All open batches become ready together, when either
 
     fewer than `eager_requests` requests are in flight      (no delay while the broker is idle), or
     the oldest has been open for the linger time            (a bounded delay while the broker is busy).

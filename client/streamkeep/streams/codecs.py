@@ -188,7 +188,7 @@ def _equal(kind: Any, value: Any, back: Any) -> bool:
 def check_storable(value: Any, encode_state: Callable[[Any], bytes]) -> None:
     """Raise StateError if the value cannot be written to a state store.
 
-    For speed, a value that can be encoded as plain JSON passes at once. The slower `encode_state` is tried
+    For speed, a value that encodes as plain JSON passes immediately. The slower `encode_state` is tried
     only for other values.
     """
     try:

@@ -100,7 +100,7 @@ class Stream(Generic[K, V]):
         self, function: Callable[[V], Awaitable[W]], *, concurrency: int = 16, value: Format[W] | None = None
     ) -> Stream[K, W]:
         """Like `map`, but `function` is a coroutine function, such as a call to a remote service. Up to
-        `concurrency` calls run at once, and the results keep the order of the records. All calls in a process
+        `concurrency` calls run concurrently, and the results keep the records' order. All calls in a process
         run on one event loop, so they can share connections.
         """
         if concurrency < 1:

@@ -28,7 +28,7 @@ _logger = logging.getLogger("streamkeep.connect.metrics")
 
 
 async def serve_during(work: Callable[[], Awaitable[T]], connection: Connection, address: str) -> T:
-    """Run `work` and return its result, serving the connector metrics at `address` (HOST:PORT) meanwhile."""
+    """Serve the connector metrics at `address` (HOST:PORT) while `work` runs, and return its result."""
     metrics = Metrics()
     endpoint = MetricsEndpoint(metrics)
     async with connection.client() as client, open_control(client) as log:
