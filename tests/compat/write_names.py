@@ -38,11 +38,14 @@ SDK = (
     "streamkeep.connect",
     "streamkeep.connect.testing",
     "streamkeep.errors",
+    "streamkeep.mirror",
     "streamkeep.otel",
     "streamkeep.serializers",
     "streamkeep.serializers.protobuf",
     "streamkeep.serializers.pydantic",
+    "streamkeep.serializers.registry",
     "streamkeep.streams",
+    "streamkeep.tables",
     "streamkeep.testing",
     "streamkeep_pytest.plugin",
 )
@@ -50,7 +53,7 @@ GIVEN = {
     *("Delivery", "Deliveries", "Record", "ConsumedBatch", "ProducerMetrics", "ConsumerMetrics"),
     *("RecordMetadata", "AsyncCluster", "Serializer", "ClusterError", "MissingExtraError"),
     *("Transaction", "Stream", "Table", "Windows", "WindowSpec", "Aggregate", "Driver", "Metrics"),
-    *("Context", "Run", "Status"),
+    *("Context", "Run", "Status", "Job", "Jobs"),
 }
 """Users get instances of these, or write classes like them, and make none."""
 METRICS = {"metrics-listen": "127.0.0.1:0"}
@@ -96,7 +99,7 @@ def names_of(name: str, value: Any) -> Iterator[tuple[str, list[str] | None]]:
     if not isinstance(value, type):
         yield name, parameters(value)
         return
-    is_plain_error = value.__init__ is Exception.__init__  # It has no signature.
+    is_plain_error = value.__init__ in (Exception.__init__, ValueError.__init__)  # It has no signature.
     yield name, None if value.__name__ in GIVEN or is_plain_error else parameters(value)
     for owner in reversed(value.__mro__):
         if owner.__module__.startswith("streamkeep"):

@@ -1,0 +1,51 @@
+"""Writes two clusters with queues, a mirror, a table, Streams state and Kafka's groups, by running the first
+day of `programs/two_days.py`. Run it with the build that defines the format:
+
+    PYTHONPATH=. .venv/bin/python tests/compat/write_two_clusters.py tests/compat/level-10
+"""
+
+import asyncio
+import sys
+import tempfile
+from pathlib import Path
+
+from streamkeep import Admin
+from tests.compat.write_data import pack
+from tests.support.kafka.cluster import KafkaCluster
+from tests.support.processes.cluster import Cluster
+from tests.support.waiting import DEADLINE_S
+
+SIDES = ("east", "west")
+
+
+async def run_day(release, folder, day, *, upgrade=False):
+    """The servers are killed at the end."""
+    async with KafkaCluster(folder / "east") as east, Cluster(folder / "west") as west:
+        for cluster in (east, west) if upgrade else ():
+            async with Admin(cluster.bootstrap) as admin:
+                await admin.upgrade_features()
+        addresses = (east.bootstrap, west.bootstrap, east.kafka_bootstrap)
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, release / "programs" / "two_days.py", day, *addresses),
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+        )
+        try:
+            output, _ = await asyncio.wait_for(process.communicate(), DEADLINE_S)
+        finally:
+            if process.returncode is None:
+                process.kill()
+        assert process.returncode == 0, output.decode()
+
+
+async def write(release, folder):
+    for side in SIDES:
+        (folder / side).mkdir()
+    await run_day(release, folder, "monday")
+    servers = [f"{side}/{server}" for side in SIDES for server in ("coordinator-1", "broker-1")]
+    pack(folder, servers, release, "two-clusters.tar.xz")
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as name:
+        asyncio.run(write(Path(sys.argv[1]).resolve(), Path(name)))
