@@ -16,7 +16,7 @@ from tests.kubernetes.cluster import CLOCK, NAMESPACE, Cluster, say
 
 ROOT = Path(__file__).parents[2]
 OVERLAYS = "deploy/k8s/overlays"
-TAG = "0.1.0"
+TAG = "0.2.0.dev0"
 """Of the image that the overlays name."""
 ORDERLY_S = 2.0
 FORCED_S = 5.0
