@@ -2,8 +2,8 @@
 it.
 
 It makes a cluster of three nodes in namespaces of this machine, or uses that of KUBECONFIG, whose nodes
-need the image streamkeep:0.2.0.dev0. TRIALS=all tries everything, and takes about twelve minutes; STRICT=1 fails
-if a stall is longer than it may be on a machine that does nothing else.
+need the image streamkeep:0.2.0.dev0. TRIALS=all tries everything, and takes about twelve minutes;
+STRICT=1 fails if a stall is longer than it may be on a machine that does nothing else.
 """
 
 from __future__ import annotations

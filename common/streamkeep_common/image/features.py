@@ -18,7 +18,7 @@ MIN_FEATURE_LEVEL = 3
 
 Only the cluster's current level counts: old records in the metadata log may name lower levels.
 """
-MAX_FEATURE_LEVEL = 10
+MAX_FEATURE_LEVEL = 11
 
 COMPACTION_FEATURE_LEVEL = 4
 """The feature level that allows compacted topics. An older broker would delete their records by age."""
@@ -49,6 +49,11 @@ MIRROR_FEATURE_LEVEL = 10
 points, which are consistent sets of end offsets and group offsets for a failover.
 """
 
+RECOVERY_FEATURE_LEVEL = 11
+"""The feature level that adds the state which safe recoveries, complete switchovers and job accounting need.
+An older server would refuse or drop it.
+"""
+
 INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
 """The names of the internal topics, each with the feature level that reserves it."""
 
@@ -61,6 +66,7 @@ FEATURE_LEVELS = {
     QUEUES_FEATURE_LEVEL: "work queues",
     KAFKA_TRANSACTIONS_FEATURE_LEVEL: "transactions of Kafka clients",
     MIRROR_FEATURE_LEVEL: "mirroring between clusters",
+    RECOVERY_FEATURE_LEVEL: "safer recoveries and switchovers; accounting of every job",
 }
 """A description of what each supported level adds, for display."""
 
