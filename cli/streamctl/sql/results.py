@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from streamctl.escaping import escape_json
-from streamkeep.connect.connectors.files.values import quote_non_finite, without_formula
+from streamkeep.datatypes.values import quote_non_finite, without_formula
 
 Row = Sequence[str | None]
 

@@ -17,9 +17,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from streamkeep.connect.connectors.files.arrow_values import arrow_type
-from streamkeep.connect.connectors.files.columns import CONVERSION_ERRORS, common_type, converter, kind_of
-from streamkeep.connect.connectors.files.values import as_text, decode_object, encode, quote_non_finite
+from streamkeep.datatypes.arrow_values import arrow_type
+from streamkeep.datatypes.columns import CONVERSION_ERRORS, common_type, converter, kind_of
+from streamkeep.datatypes.values import as_text, decode_object, encode, quote_non_finite
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)

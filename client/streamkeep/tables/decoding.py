@@ -22,9 +22,9 @@ import pyarrow as pa
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
-from streamkeep.connect.connectors.files.columns import CONVERSION_ERRORS
-from streamkeep.connect.connectors.files.values import encode, excerpt
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.datatypes.columns import CONVERSION_ERRORS
+from streamkeep.datatypes.values import encode, excerpt
 from streamkeep.serializers import Serializer
 from streamkeep.tables.columns import Columns, Field, Sample, fitting_type, parse_object
 from streamkeep_common.client_log import get_logger

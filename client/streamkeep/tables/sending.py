@@ -16,9 +16,9 @@ import pyarrow.compute as pc
 
 import streamkeep
 from streamkeep import blocking
-from streamkeep.connect.connectors.files.arrow_values import json_values
-from streamkeep.connect.connectors.files.values import encode, excerpt, key_of
-from streamkeep.connect.times import EPOCH, MILLISECOND, TimeError, read_instant
+from streamkeep.datatypes.arrow_values import json_values
+from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, read_instant
+from streamkeep.datatypes.values import encode, excerpt, key_of
 from streamkeep.tables.columns import HEADERS, RECORD_COLUMNS
 from streamkeep.tables.decoding import as_bytes
 from streamkeep.tables.topic_table import TopicTable

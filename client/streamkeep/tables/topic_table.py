@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from streamkeep.blocking import Admin, Client, Consumer
-from streamkeep.connect.connectors.files.columns import CONVERSION_ERRORS
-from streamkeep.connect.times import EPOCH, MILLISECOND
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.datatypes.columns import CONVERSION_ERRORS
+from streamkeep.datatypes.times import EPOCH, MILLISECOND
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import Serializer
 from streamkeep.tables.columns import Sample

@@ -21,7 +21,7 @@ from streamkeep.connect.records import Record
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.plugins import load_object
 from streamkeep.connect.settings.schema import build, suggestion
-from streamkeep.connect.times import TimeError, check_formats, format_of, iso_text, read_date, read_instant
+from streamkeep.datatypes.times import TimeError, check_formats, format_of, iso_text, read_date, read_instant
 
 Transform: TypeAlias = Callable[[Record], Record | Iterable[Record] | None]
 Row: TypeAlias = dict[str, Raw]

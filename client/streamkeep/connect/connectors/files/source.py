@@ -18,8 +18,8 @@ from streamkeep.connect.connectors.files.reading.listing import File, list_files
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row
 from streamkeep.connect.connectors.files.reading.scanner import Scanner, Step
-from streamkeep.connect.connectors.files.values import decode_object, excerpt, key_of
-from streamkeep.connect.times import EPOCH, MILLISECOND, TimeError, check_formats, read_instant
+from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, check_formats, read_instant
+from streamkeep.datatypes.values import decode_object, excerpt, key_of
 from streamkeep_common.errors import InvalidTopicNameError
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.topics import check_topic_name

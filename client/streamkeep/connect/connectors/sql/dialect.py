@@ -15,7 +15,7 @@ import sqlalchemy as sa
 
 from streamkeep.connect import Rejected
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
-from streamkeep.connect.times import TimeFormats, format_of, read_date, read_instant, read_time_of_day
+from streamkeep.datatypes.times import TimeFormats, format_of, read_date, read_instant, read_time_of_day
 
 
 class Dialect:

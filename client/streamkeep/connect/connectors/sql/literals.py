@@ -12,7 +12,7 @@ from functools import partial
 import msgspec
 
 from streamkeep.connect.connectors.sql.rows import NULL, Converter, text_of
-from streamkeep.connect.times import read_date, read_instant, read_time, read_time_of_day
+from streamkeep.datatypes.times import read_date, read_instant, read_time, read_time_of_day
 
 TIME_OUTPUTS = ("date_out", "timestamp_out", "timestamptz_out")
 """The names of PostgreSQL's text output functions (`pg_type.typoutput`) for dates and timestamps. A column's

@@ -22,7 +22,7 @@ from streamkeep.connect.connectors.sql.literals import (
     time_of_day_literal,
 )
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
-from streamkeep.connect.times import TimeFormats, format_of
+from streamkeep.datatypes.times import TimeFormats, format_of
 
 COPY_FROM_ROWS = 500
 """The minimum number of rows to write with COPY. Fewer do not justify the temporary table that it needs."""

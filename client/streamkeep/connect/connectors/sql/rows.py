@@ -11,7 +11,7 @@ import msgspec
 
 from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.sql.settings import Settings
-from streamkeep.connect.times import TimeError
+from streamkeep.datatypes.times import TimeError
 
 Fields: TypeAlias = dict[str, bytes]
 """A record's fields by name. The values remain JSON text, so that numbers and documents keep every digit."""

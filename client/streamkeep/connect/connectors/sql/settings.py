@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from streamkeep.connect import Secret
-from streamkeep.connect.times import check_formats
+from streamkeep.datatypes.times import check_formats
 
 
 @dataclass

@@ -20,7 +20,7 @@ from streamkeep.connect.connectors.sql.dialect import (
     parsed,
 )
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Table, text_of
-from streamkeep.connect.times import format_of, iso_text, read_date, read_time, read_time_of_day
+from streamkeep.datatypes.times import format_of, iso_text, read_date, read_time, read_time_of_day
 
 _COLUMNS = sa.text("select name, upper(type) from pragma_table_xinfo(:name, :schema)")
 _NUMBER = re.compile(r"\s*[-+]?(\d+\.?\d*|\.\d+)([eE][-+]?\d+)?\s*", re.ASCII)

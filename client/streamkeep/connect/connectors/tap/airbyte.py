@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from functools import reduce
 from typing import Any
 
-from streamkeep.connect.connectors.files.values import encode, key_of
 from streamkeep.connect.connectors.tap.protocol import (
     Protocol,
     Row,
@@ -16,6 +15,7 @@ from streamkeep.connect.connectors.tap.protocol import (
     decode_verbatim,
     require_streams,
 )
+from streamkeep.datatypes.values import encode, key_of
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ from typing import Any, ClassVar, NamedTuple
 import msgspec
 
 from streamkeep.connect import Refused
-from streamkeep.connect.connectors.files.values import decode_object, quote_non_finite
+from streamkeep.datatypes.values import decode_object, quote_non_finite
 
 
 class Row(NamedTuple):

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from streamkeep.connect import Refused
-from streamkeep.connect.connectors.files.values import encode, key_of
 from streamkeep.connect.connectors.tap.protocol import (
     Protocol,
     Row,
@@ -15,6 +14,7 @@ from streamkeep.connect.connectors.tap.protocol import (
     decode_verbatim,
     require_streams,
 )
+from streamkeep.datatypes.values import encode, key_of
 
 
 class Singer(Protocol):

@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from streamkeep.connect import Batch, Refused, Source
-from streamkeep.connect.connectors.files.values import encode
 from streamkeep.connect.connectors.tap.airbyte import Airbyte
 from streamkeep.connect.connectors.tap.checkpoints import Checkpoints, Offset
 from streamkeep.connect.connectors.tap.process import MAX_LINE_BYTES, Program
 from streamkeep.connect.connectors.tap.protocol import MALFORMED, decode_verbatim
 from streamkeep.connect.connectors.tap.singer import Singer
+from streamkeep.datatypes.values import encode
 from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.clock import RealClock
 from streamkeep_common.text_files import text_of

@@ -12,7 +12,7 @@ from streamkeep.connect.connectors.files.reading.cells import is_number_or_date
 from streamkeep.connect.connectors.files.reading.csv_fields import Fields, split_fields
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
 from streamkeep.connect.connectors.files.reading.rows import UnreadableError
-from streamkeep.connect.connectors.files.values import excerpt
+from streamkeep.datatypes.values import excerpt
 
 _SAMPLE_ROWS = 200
 _MAX_TITLE_LINES = 5

@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from streamkeep.connect.times import has_year
+from streamkeep.datatypes.times import has_year
 
 
 @dataclass(kw_only=True)

@@ -15,7 +15,7 @@ from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, 
 from streamkeep.connect.connectors.files.reading.csv_types import Column
 from streamkeep.connect.connectors.files.reading.lines import Encoding
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
-from streamkeep.connect.connectors.files.values import encode, excerpt
+from streamkeep.datatypes.values import encode, excerpt
 
 _TOTAL = re.compile(r"\s*((grand )?totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
 _SWALLOWED_ROWS = (

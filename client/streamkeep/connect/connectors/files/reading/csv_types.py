@@ -15,7 +15,7 @@ from functools import partial
 
 from streamkeep.connect.connectors.files.reading import cells
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions
-from streamkeep.connect.connectors.files.values import encode, excerpt
+from streamkeep.datatypes.values import encode, excerpt
 
 Spellings = tuple[str, ...]
 

@@ -11,10 +11,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from msgspec.structs import replace
 
-from streamkeep.connect.connectors.files.arrow_values import json_objects, json_values
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
-from streamkeep.connect.times import EPOCH, MILLISECOND, read_instant
+from streamkeep.datatypes.arrow_values import json_objects, json_values
+from streamkeep.datatypes.times import EPOCH, MILLISECOND, read_instant
 from streamkeep_common.limits import MIB
 
 _MAX_CHUNK_ROWS = 5_000

@@ -12,7 +12,7 @@ from streamkeep.connect.connectors.files.reading.csv_parser import CsvParser
 from streamkeep.connect.connectors.files.reading.lines import Encoding
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import MAX_ROW_BYTES, Row, UnreadableError
-from streamkeep.connect.connectors.files.values import decode, quote_non_finite
+from streamkeep.datatypes.values import decode, quote_non_finite
 from streamkeep_common.limits import MIB
 
 CHUNK_BYTES = MIB

@@ -11,15 +11,15 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from streamkeep.connect import Record, Rejected
-from streamkeep.connect.connectors.files.columns import (
+from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
+from streamkeep.datatypes.columns import (
     CONVERSION_ERRORS,
     common_type,
     converter,
     kind_of,
 )
-from streamkeep.connect.connectors.files.values import decode_object
-from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
-from streamkeep.connect.times import TimeError, TimeFormats, format_of, iso_text, time_of_ms
+from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, iso_text, time_of_ms
+from streamkeep.datatypes.values import decode_object
 
 MAX_COLUMNS = 1_000
 _MAX_DEPTH = 200

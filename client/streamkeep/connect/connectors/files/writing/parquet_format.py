@@ -9,9 +9,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from streamkeep.connect.connectors.files.arrow_values import arrow_type
-from streamkeep.connect.connectors.files.columns import converter
-from streamkeep.connect.times import TimeFormats, format_of
+from streamkeep.datatypes.arrow_values import arrow_type
+from streamkeep.datatypes.columns import converter
+from streamkeep.datatypes.times import TimeFormats, format_of
 
 _DECODED_ROWS = 1_000
 _ROW_GROUP_CELLS = 4_000_000

@@ -11,11 +11,11 @@ from typing import Any, Literal, Protocol
 
 from streamkeep.connect import Batching, PlannedSink, Range, Record
 from streamkeep.connect.connectors.files.extras import require_parquet
-from streamkeep.connect.connectors.files.values import as_text, encode, without_formula
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
 from streamkeep.connect.connectors.files.writing.paths import path_of
-from streamkeep.connect.times import check_formats
+from streamkeep.datatypes.times import check_formats
+from streamkeep.datatypes.values import as_text, encode, without_formula
 from streamkeep_common.limits import MIB
 
 Format = Literal["parquet", "jsonl", "csv"]

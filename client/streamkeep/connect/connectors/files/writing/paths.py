@@ -10,8 +10,8 @@ from typing import Any
 from urllib.parse import quote
 
 from streamkeep.connect import Range
-from streamkeep.connect.connectors.files.values import as_text
-from streamkeep.connect.times import TimeError, TimeFormats, format_of, read_instant, time_of_ms
+from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, read_instant, time_of_ms
+from streamkeep.datatypes.values import as_text
 
 _ISO_LENGTHS = {"year": 4, "month": 7, "day": 10, "hour": 13}
 _TIME_OF_FIELD = re.compile(r"(year|month|day|hour)\((.+)\)")

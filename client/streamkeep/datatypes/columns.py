@@ -10,8 +10,8 @@ from decimal import Context, Decimal, Inexact, InvalidOperation
 from functools import partial
 from typing import Any
 
-from streamkeep.connect.connectors.files.values import as_text, encode
-from streamkeep.connect.times import read_date, read_instant
+from streamkeep.datatypes.times import read_date, read_instant
+from streamkeep.datatypes.values import as_text, encode
 
 CONVERSION_ERRORS = (ValueError, TypeError, ArithmeticError)
 

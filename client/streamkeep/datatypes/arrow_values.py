@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 import pyarrow as pa
 
-from streamkeep.connect.connectors.files.columns import decimal_size
-from streamkeep.connect.connectors.files.values import as_text
+from streamkeep.datatypes.columns import decimal_size
+from streamkeep.datatypes.values import as_text
 
 _TYPES = {
     "text": pa.string(),

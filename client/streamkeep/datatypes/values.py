@@ -1,4 +1,4 @@
-"""JSON helpers for the file connectors, which preserve every digit of a number. No I/O."""
+"""JSON helpers that preserve every digit of a number. No I/O."""
 
 from __future__ import annotations
 
