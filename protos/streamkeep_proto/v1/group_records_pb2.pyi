@@ -584,6 +584,7 @@ class OffsetRecord(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     METADATA_FIELD_NUMBER: _builtins.int
     COMMIT_TIME_MS_FIELD_NUMBER: _builtins.int
+    MIRROR_PERIOD_FIELD_NUMBER: _builtins.int
     offset: _builtins.int
     """The next offset to consume."""
     leader_epoch: _builtins.int
@@ -592,6 +593,10 @@ class OffsetRecord(_message.Message):
     """Application metadata that is stored with the offset, at most 4,096 bytes of UTF-8."""
     commit_time_ms: _builtins.int
     """The commit time in ms since 1970-01-01 UTC."""
+    mirror_period: _builtins.int
+    """1 plus the topic's MirrorRecord.generation if the group itself has committed in this partition while the topic was
+    a mirror; otherwise 0. A link does not move such an offset back. Written from feature level 11 on.
+    """
     def __init__(
         self,
         *,
@@ -599,10 +604,11 @@ class OffsetRecord(_message.Message):
         leader_epoch: _builtins.int = ...,
         metadata: _builtins.str = ...,
         commit_time_ms: _builtins.int = ...,
+        mirror_period: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_time_ms", b"commit_time_ms", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "offset", b"offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_time_ms", b"commit_time_ms", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "mirror_period", b"mirror_period", "offset", b"offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

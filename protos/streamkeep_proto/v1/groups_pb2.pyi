@@ -739,7 +739,8 @@ class TopicOffsets(_message.Message):
     """The topic name; set only in responses, and empty if the topic no longer exists."""
     mirror_version: _builtins.int
     """Only in CommitOffsets from a mirror link: the topic's MirrorRecord.version. The offsets are rejected with
-    STALE_MIRROR_VERSION or UNKNOWN_MIRROR_VERSION if the topic has another version; 0 = no such check.
+    STALE_MIRROR_VERSION or UNKNOWN_MIRROR_VERSION if the topic has another version; 0 = no such check. Such an offset
+    is ignored if it would move back a group that has committed in the mirror itself.
     """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionOffset]:

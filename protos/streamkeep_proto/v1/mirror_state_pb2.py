@@ -26,31 +26,39 @@ from streamkeep_proto.v1 import metadata_pb2 as streamkeep__proto_dot_v1_dot_met
 from streamkeep_proto.v1 import restore_points_pb2 as streamkeep__proto_dot_v1_dot_restore__points__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&streamkeep_proto/v1/mirror_state.proto\x12\rstreamkeep.v1\x1a\"streamkeep_proto/v1/metadata.proto\x1a(streamkeep_proto/v1/restore_points.proto\"\xa3\x01\n\x0bStoredPoint\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x16\n\x0emirror_version\x18\x02 \x01(\x04\x12\x15\n\rleader_epochs\x18\x03 \x03(\x05\x12\x10\n\x08\x61sked_ms\x18\x04 \x01(\x03\x12*\n\x05point\x18\x05 \x01(\x0b\x32\x1b.streamkeep.v1.RestorePoint\x12\x15\n\ris_from_kafka\x18\x06 \x01(\x08\"2\n\x0bSourceEpoch\x12\r\n\x05\x65poch\x18\x01 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\"e\n\tEpochSeed\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x16\n\x0emirror_version\x18\x02 \x01(\x04\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.streamkeep.v1.SourceEpoch\"\x9f\x02\n\x10MirrorCheckpoint\x12*\n\x06\x65pochs\x18\x01 \x03(\x0b\x32\x1a.streamkeep.v1.SourceEpoch\x12\x14\n\x0cseed_version\x18\x02 \x01(\x04\x12\x13\n\x0bintact_from\x18\x03 \x01(\x03\x12\x15\n\rcompacted_end\x18\x04 \x01(\x03\x12-\n\x0bpending_cut\x18\x05 \x01(\x0b\x32\x18.streamkeep.v1.MirrorCut\x12,\n\ncopy_start\x18\x06 \x01(\x0b\x32\x18.streamkeep.v1.CopyStart\x12\x0c\n\x04\x63uts\x18\x07 \x01(\r\x12\r\n\x05holes\x18\x08 \x01(\r\x12\x14\n\x0clost_offsets\x18\t \x01(\x03\x12\r\n\x05\x65rror\x18\n \x01(\t\"I\n\tCopyStart\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x15\n\rcompacted_end\x18\x03 \x01(\x03\"\x88\x01\n\x0cStoredStatus\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x30\n\x06topics\x18\x03 \x03(\x0b\x32 .streamkeep.v1.StoredTopicStatus\x12\x0e\n\x06\x65rrors\x18\x04 \x03(\t\x12\x15\n\ractive_groups\x18\x05 \x03(\t\"\xa9\x02\n\x11StoredTopicStatus\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05state\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\x12\x18\n\x0blag_records\x18\x04 \x01(\x03H\x00\x88\x01\x01\x12\x0c\n\x04\x63uts\x18\x05 \x01(\r\x12\r\n\x05holes\x18\x06 \x01(\r\x12\x14\n\x0clost_offsets\x18\x07 \x01(\x03\x12>\n\x07stopped\x18\x08 \x03(\x0b\x32-.streamkeep.v1.StoredTopicStatus.StoppedEntry\x12\x19\n\x11unmapped_settings\x18\t \x03(\t\x1a.\n\x0cStoppedEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\x0e\n\x0c_lag_records\"4\n\nCopiedAcls\x12&\n\x04\x61\x63ls\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.AclRecordb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n&streamkeep_proto/v1/mirror_state.proto\x12\rstreamkeep.v1\x1a\"streamkeep_proto/v1/metadata.proto\x1a(streamkeep_proto/v1/restore_points.proto\"\xbb\x01\n\x0bStoredPoint\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x16\n\x0emirror_version\x18\x02 \x01(\x04\x12\x15\n\rleader_epochs\x18\x03 \x03(\x05\x12\x10\n\x08\x61sked_ms\x18\x04 \x01(\x03\x12*\n\x05point\x18\x05 \x01(\x0b\x32\x1b.streamkeep.v1.RestorePoint\x12\x15\n\ris_from_kafka\x18\x06 \x01(\x08\x12\x16\n\x0eis_from_mirror\x18\x07 \x01(\x08\"-\n\x0bUsedOffsets\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x0c\n\x04\x65nds\x18\x02 \x03(\x03\"\x98\x01\n\x0cTopicControl\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x11\n\tis_paused\x18\x02 \x01(\x08\x12\x35\n\x05skips\x18\x03 \x03(\x0b\x32&.streamkeep.v1.TopicControl.SkipsEntry\x1a,\n\nSkipsEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"2\n\x0bSourceEpoch\x12\r\n\x05\x65poch\x18\x01 \x01(\x05\x12\x14\n\x0cstart_offset\x18\x02 \x01(\x03\"e\n\tEpochSeed\x12\x10\n\x08topic_id\x18\x01 \x01(\x0c\x12\x16\n\x0emirror_version\x18\x02 \x01(\x04\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.streamkeep.v1.SourceEpoch\"\xb8\x02\n\x10MirrorCheckpoint\x12*\n\x06\x65pochs\x18\x01 \x03(\x0b\x32\x1a.streamkeep.v1.SourceEpoch\x12\x14\n\x0cseed_version\x18\x02 \x01(\x04\x12\x13\n\x0bintact_from\x18\x03 \x01(\x03\x12\x15\n\rcompacted_end\x18\x04 \x01(\x03\x12-\n\x0bpending_cut\x18\x05 \x01(\x0b\x32\x18.streamkeep.v1.MirrorCut\x12,\n\ncopy_start\x18\x06 \x01(\x0b\x32\x18.streamkeep.v1.CopyStart\x12\x0c\n\x04\x63uts\x18\x07 \x01(\r\x12\r\n\x05holes\x18\x08 \x01(\r\x12\x14\n\x0clost_offsets\x18\t \x01(\x03\x12\r\n\x05\x65rror\x18\n \x01(\t\x12\x17\n\x0fskipped_offsets\x18\x0b \x01(\x03\"I\n\tCopyStart\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x02 \x01(\x05\x12\x15\n\rcompacted_end\x18\x03 \x01(\x03\"\xaa\x01\n\x0cStoredStatus\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x30\n\x06topics\x18\x03 \x03(\x0b\x32 .streamkeep.v1.StoredTopicStatus\x12\x0e\n\x06\x65rrors\x18\x04 \x03(\t\x12\x15\n\ractive_groups\x18\x05 \x03(\t\x12\x14\n\x07\x61\x63ls_ms\x18\x06 \x01(\x03H\x00\x88\x01\x01\x42\n\n\x08_acls_ms\"\xc2\x02\n\x11StoredTopicStatus\x12\r\n\x05topic\x18\x01 \x01(\t\x12\r\n\x05state\x18\x02 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\x12\x18\n\x0blag_records\x18\x04 \x01(\x03H\x00\x88\x01\x01\x12\x0c\n\x04\x63uts\x18\x05 \x01(\r\x12\r\n\x05holes\x18\x06 \x01(\r\x12\x14\n\x0clost_offsets\x18\x07 \x01(\x03\x12>\n\x07stopped\x18\x08 \x03(\x0b\x32-.streamkeep.v1.StoredTopicStatus.StoppedEntry\x12\x19\n\x11unmapped_settings\x18\t \x03(\t\x12\x17\n\x0fskipped_offsets\x18\n \x01(\x03\x1a.\n\x0cStoppedEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\x0e\n\x0c_lag_records\"^\n\nCopiedAcls\x12&\n\x04\x61\x63ls\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12(\n\x06shared\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecordb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamkeep_proto.v1.mirror_state_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
+  _globals['_TOPICCONTROL_SKIPSENTRY']._loaded_options = None
+  _globals['_TOPICCONTROL_SKIPSENTRY']._serialized_options = b'8\001'
   _globals['_STOREDTOPICSTATUS_STOPPEDENTRY']._loaded_options = None
   _globals['_STOREDTOPICSTATUS_STOPPEDENTRY']._serialized_options = b'8\001'
   _globals['_STOREDPOINT']._serialized_start=136
-  _globals['_STOREDPOINT']._serialized_end=299
-  _globals['_SOURCEEPOCH']._serialized_start=301
-  _globals['_SOURCEEPOCH']._serialized_end=351
-  _globals['_EPOCHSEED']._serialized_start=353
-  _globals['_EPOCHSEED']._serialized_end=454
-  _globals['_MIRRORCHECKPOINT']._serialized_start=457
-  _globals['_MIRRORCHECKPOINT']._serialized_end=744
-  _globals['_COPYSTART']._serialized_start=746
-  _globals['_COPYSTART']._serialized_end=819
-  _globals['_STOREDSTATUS']._serialized_start=822
-  _globals['_STOREDSTATUS']._serialized_end=958
-  _globals['_STOREDTOPICSTATUS']._serialized_start=961
-  _globals['_STOREDTOPICSTATUS']._serialized_end=1258
-  _globals['_STOREDTOPICSTATUS_STOPPEDENTRY']._serialized_start=1196
-  _globals['_STOREDTOPICSTATUS_STOPPEDENTRY']._serialized_end=1242
-  _globals['_COPIEDACLS']._serialized_start=1260
-  _globals['_COPIEDACLS']._serialized_end=1312
+  _globals['_STOREDPOINT']._serialized_end=323
+  _globals['_USEDOFFSETS']._serialized_start=325
+  _globals['_USEDOFFSETS']._serialized_end=370
+  _globals['_TOPICCONTROL']._serialized_start=373
+  _globals['_TOPICCONTROL']._serialized_end=525
+  _globals['_TOPICCONTROL_SKIPSENTRY']._serialized_start=481
+  _globals['_TOPICCONTROL_SKIPSENTRY']._serialized_end=525
+  _globals['_SOURCEEPOCH']._serialized_start=527
+  _globals['_SOURCEEPOCH']._serialized_end=577
+  _globals['_EPOCHSEED']._serialized_start=579
+  _globals['_EPOCHSEED']._serialized_end=680
+  _globals['_MIRRORCHECKPOINT']._serialized_start=683
+  _globals['_MIRRORCHECKPOINT']._serialized_end=995
+  _globals['_COPYSTART']._serialized_start=997
+  _globals['_COPYSTART']._serialized_end=1070
+  _globals['_STOREDSTATUS']._serialized_start=1073
+  _globals['_STOREDSTATUS']._serialized_end=1243
+  _globals['_STOREDTOPICSTATUS']._serialized_start=1246
+  _globals['_STOREDTOPICSTATUS']._serialized_end=1568
+  _globals['_STOREDTOPICSTATUS_STOPPEDENTRY']._serialized_start=1506
+  _globals['_STOREDTOPICSTATUS_STOPPEDENTRY']._serialized_end=1552
+  _globals['_COPIEDACLS']._serialized_start=1570
+  _globals['_COPIEDACLS']._serialized_end=1664
 # @@protoc_insertion_point(module_scope)

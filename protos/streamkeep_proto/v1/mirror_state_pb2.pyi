@@ -6,6 +6,7 @@ What a mirror link stores in its destination cluster. Brokers do not interpret a
 The link NAME has a compacted topic, a consumer group and a transactional id, all called `__mirror.NAME`. The topic
 has one partition, with these keys:
   point/TOPIC  a StoredPoint        seed/TOPIC  an EpochSeed
+  used/TOPIC   a UsedOffsets        control/TOPIC  a TopicControl
   status       a StoredStatus       acls        a CopiedAcls
 Readers ignore other keys. The group commits an offset for each mirror partition, whose metadata is a
 MirrorCheckpoint in base64.
@@ -44,6 +45,7 @@ class StoredPoint(_message.Message):
     ASKED_MS_FIELD_NUMBER: _builtins.int
     POINT_FIELD_NUMBER: _builtins.int
     IS_FROM_KAFKA_FIELD_NUMBER: _builtins.int
+    IS_FROM_MIRROR_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the mirror topic, 16 bytes."""
     mirror_version: _builtins.int
@@ -54,6 +56,8 @@ class StoredPoint(_message.Message):
     """Whether the source is Apache Kafka. Such a point can divide a transaction or a batch, so a failover does not
     truncate to it.
     """
+    is_from_mirror: _builtins.bool
+    """Whether the source topic was itself a mirror. The point then says nothing about how old the records are."""
     @_builtins.property
     def leader_epochs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The leader epoch of each mirror partition at that version or later. A cut with a greater epoch came after the
@@ -73,14 +77,95 @@ class StoredPoint(_message.Message):
         asked_ms: _builtins.int = ...,
         point: _restore_points_pb2.RestorePoint | None = ...,
         is_from_kafka: _builtins.bool = ...,
+        is_from_mirror: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["point", b"point"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_ms", b"asked_ms", "is_from_kafka", b"is_from_kafka", "leader_epochs", b"leader_epochs", "mirror_version", b"mirror_version", "point", b"point", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["asked_ms", b"asked_ms", "is_from_kafka", b"is_from_kafka", "is_from_mirror", b"is_from_mirror", "leader_epochs", b"leader_epochs", "mirror_version", b"mirror_version", "point", b"point", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StoredPoint: _TypeAlias = StoredPoint  # noqa: Y015
+
+@_typing.final
+class UsedOffsets(_message.Message):
+    """The offsets that either cluster is known to have given to records of a topic. A failover continues above them."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    ENDS_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The id of the mirror topic, 16 bytes."""
+    @_builtins.property
+    def ends(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The highest known end offset, by partition number."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        ends: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends", b"ends", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UsedOffsets: _TypeAlias = UsedOffsets  # noqa: Y015
+
+@_typing.final
+class TopicControl(_message.Message):
+    """What an operator has told the link to do with one topic."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class SkipsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    IS_PAUSED_FIELD_NUMBER: _builtins.int
+    SKIPS_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The id of the mirror topic, 16 bytes."""
+    is_paused: _builtins.bool
+    """The topic is not copied, and restore points leave it out."""
+    @_builtins.property
+    def skips(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """By partition number, the offset of a record to leave out if copying has stopped there."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        is_paused: _builtins.bool = ...,
+        skips: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_paused", b"is_paused", "skips", b"skips", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TopicControl: _TypeAlias = TopicControl  # noqa: Y015
 
 @_typing.final
 class SourceEpoch(_message.Message):
@@ -156,6 +241,7 @@ class MirrorCheckpoint(_message.Message):
     HOLES_FIELD_NUMBER: _builtins.int
     LOST_OFFSETS_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
+    SKIPPED_OFFSETS_FIELD_NUMBER: _builtins.int
     seed_version: _builtins.int
     """The EpochSeed.mirror_version from which `epochs` began; 0 = none."""
     intact_from: _builtins.int
@@ -170,6 +256,8 @@ class MirrorCheckpoint(_message.Message):
     """The number of offsets in those holes."""
     error: _builtins.str
     """Why the partition is not being copied; empty if it is."""
+    skipped_offsets: _builtins.int
+    """The number of offsets that were left out at an operator's request."""
     @_builtins.property
     def epochs(self) -> _containers.RepeatedCompositeFieldContainer[Global___SourceEpoch]:
         """The latest source epochs, oldest first."""
@@ -195,10 +283,11 @@ class MirrorCheckpoint(_message.Message):
         holes: _builtins.int = ...,
         lost_offsets: _builtins.int = ...,
         error: _builtins.str = ...,
+        skipped_offsets: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["copy_start", b"copy_start", "pending_cut", b"pending_cut"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "copy_start", b"copy_start", "cuts", b"cuts", "epochs", b"epochs", "error", b"error", "holes", b"holes", "intact_from", b"intact_from", "lost_offsets", b"lost_offsets", "pending_cut", b"pending_cut", "seed_version", b"seed_version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["compacted_end", b"compacted_end", "copy_start", b"copy_start", "cuts", b"cuts", "epochs", b"epochs", "error", b"error", "holes", b"holes", "intact_from", b"intact_from", "lost_offsets", b"lost_offsets", "pending_cut", b"pending_cut", "seed_version", b"seed_version", "skipped_offsets", b"skipped_offsets"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -245,10 +334,15 @@ class StoredStatus(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     ERRORS_FIELD_NUMBER: _builtins.int
     ACTIVE_GROUPS_FIELD_NUMBER: _builtins.int
+    ACLS_MS_FIELD_NUMBER: _builtins.int
     time_ms: _builtins.int
     """By the link's clock, in ms since 1970-01-01 UTC."""
     source: _builtins.str
     """The source's context name or addresses."""
+    acls_ms: _builtins.int
+    """When the link read the source's ACLs that it last applied completely, by its clock, in ms since 1970-01-01 UTC.
+    0 = it has not applied any yet; absent = it does not copy ACLs.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___StoredTopicStatus]:
         """Sorted by name."""
@@ -269,12 +363,15 @@ class StoredStatus(_message.Message):
         topics: _abc.Iterable[Global___StoredTopicStatus] | None = ...,
         errors: _abc.Iterable[_builtins.str] | None = ...,
         active_groups: _abc.Iterable[_builtins.str] | None = ...,
+        acls_ms: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_acls_ms", b"_acls_ms", "acls_ms", b"acls_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["active_groups", b"active_groups", "errors", b"errors", "source", b"source", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acls_ms", b"_acls_ms", "acls_ms", b"acls_ms", "active_groups", b"active_groups", "errors", b"errors", "source", b"source", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__acls_ms: _TypeAlias = _typing.Literal["acls_ms"]  # noqa: Y015
+    _WhichOneofArgType__acls_ms: _TypeAlias = _typing.Literal["_acls_ms", b"_acls_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__acls_ms) -> _WhichOneofReturnType__acls_ms | None: ...
 
 Global___StoredStatus: _TypeAlias = StoredStatus  # noqa: Y015
 
@@ -313,6 +410,7 @@ class StoredTopicStatus(_message.Message):
     LOST_OFFSETS_FIELD_NUMBER: _builtins.int
     STOPPED_FIELD_NUMBER: _builtins.int
     UNMAPPED_SETTINGS_FIELD_NUMBER: _builtins.int
+    SKIPPED_OFFSETS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """The topic name."""
     state: _builtins.str
@@ -326,6 +424,8 @@ class StoredTopicStatus(_message.Message):
     holes: _builtins.int
     """As in MirrorCheckpoint, summed over the partitions."""
     lost_offsets: _builtins.int
+    """As in MirrorCheckpoint, summed over the partitions."""
+    skipped_offsets: _builtins.int
     """As in MirrorCheckpoint, summed over the partitions."""
     @_builtins.property
     def stopped(self) -> _containers.ScalarMap[_builtins.int, _builtins.str]:
@@ -347,10 +447,11 @@ class StoredTopicStatus(_message.Message):
         lost_offsets: _builtins.int = ...,
         stopped: _abc.Mapping[_builtins.int, _builtins.str] | None = ...,
         unmapped_settings: _abc.Iterable[_builtins.str] | None = ...,
+        skipped_offsets: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_lag_records", b"_lag_records", "lag_records", b"lag_records"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_records", b"_lag_records", "cuts", b"cuts", "detail", b"detail", "holes", b"holes", "lag_records", b"lag_records", "lost_offsets", b"lost_offsets", "state", b"state", "stopped", b"stopped", "topic", b"topic", "unmapped_settings", b"unmapped_settings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lag_records", b"_lag_records", "cuts", b"cuts", "detail", b"detail", "holes", b"holes", "lag_records", b"lag_records", "lost_offsets", b"lost_offsets", "skipped_offsets", b"skipped_offsets", "state", b"state", "stopped", b"stopped", "topic", b"topic", "unmapped_settings", b"unmapped_settings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__lag_records: _TypeAlias = _typing.Literal["lag_records"]  # noqa: Y015
     _WhichOneofArgType__lag_records: _TypeAlias = _typing.Literal["_lag_records", b"_lag_records"]  # noqa: Y015
@@ -360,23 +461,29 @@ Global___StoredTopicStatus: _TypeAlias = StoredTopicStatus  # noqa: Y015
 
 @_typing.final
 class CopiedAcls(_message.Message):
-    """The ACLs that a link has added to its destination. It never removes others."""
+    """The ACLs that a link removes from its destination when its source no longer has them. It never removes others."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     ACLS_FIELD_NUMBER: _builtins.int
+    SHARED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def acls(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.AclRecord]:
-        """Sorted."""
+        """Those that the link has added, or that both clusters had before the link's direction was reversed. Sorted."""
+
+    @_builtins.property
+    def shared(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.AclRecord]:
+        """Those that the link has found in both clusters without having added them. Sorted."""
 
     def __init__(
         self,
         *,
         acls: _abc.Iterable[_metadata_pb2.AclRecord] | None = ...,
+        shared: _abc.Iterable[_metadata_pb2.AclRecord] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "shared", b"shared"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

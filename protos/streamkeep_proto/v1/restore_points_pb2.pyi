@@ -45,10 +45,13 @@ class RestorePoint(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    HIDDEN_GROUPS_FIELD_NUMBER: _builtins.int
     time_ms: _builtins.int
     """When the end offsets were read, by the broker's clock, in ms since 1970-01-01 UTC."""
     cluster_id: _builtins.str
     """The id of the cluster that took the point."""
+    hidden_groups: _builtins.int
+    """The number of matching groups that are left out because the caller may not describe them."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicPoint]:
         """In request order."""
@@ -64,10 +67,11 @@ class RestorePoint(_message.Message):
         topics: _abc.Iterable[Global___TopicPoint] | None = ...,
         groups: _abc.Iterable[Global___GroupPoint] | None = ...,
         cluster_id: _builtins.str = ...,
+        hidden_groups: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "groups", b"groups", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "groups", b"groups", "hidden_groups", b"hidden_groups", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -152,8 +156,12 @@ class GroupPoint(_message.Message):
     GROUP_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     QUEUE_FIELD_NUMBER: _builtins.int
+    QUEUE_STATE_FIELD_NUMBER: _builtins.int
+    IS_QUEUE_WHOLE_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """The name of the group."""
+    is_queue_whole: _builtins.bool
+    """Whether `queue_state` has all ranges. Otherwise its cursors are at the lowest unfinished offsets."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[_groups_pb2.TopicOffsets]:
         """Its committed offsets, with topic names. For a queue, the lowest unfinished offset of each partition."""
@@ -162,16 +170,22 @@ class GroupPoint(_message.Message):
     def queue(self) -> _queues_pb2.QueueDefinition:
         """Present if the group is a work queue."""
 
+    @_builtins.property
+    def queue_state(self) -> _queues_pb2.QueueChange:
+        """The queue's state without its leases, if the request has `queue_state_bytes`."""
+
     def __init__(
         self,
         *,
         group: _builtins.str = ...,
         topics: _abc.Iterable[_groups_pb2.TopicOffsets] | None = ...,
         queue: _queues_pb2.QueueDefinition | None = ...,
+        queue_state: _queues_pb2.QueueChange | None = ...,
+        is_queue_whole: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "queue_state", b"queue_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "queue", b"queue", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_queue_whole", b"is_queue_whole", "queue", b"queue", "queue_state", b"queue_state", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -185,6 +199,10 @@ class TakeRestorePointRequest(_message.Message):
 
     TOPIC_IDS_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
+    EXCLUDE_GROUPS_FIELD_NUMBER: _builtins.int
+    QUEUE_STATE_BYTES_FIELD_NUMBER: _builtins.int
+    queue_state_bytes: _builtins.int
+    """The largest state of one queue that is returned whole, in bytes; 0 = return no states."""
     @_builtins.property
     def topic_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Topic ids of 16 bytes each, with at most 100,000 partitions in total."""
@@ -193,15 +211,21 @@ class TakeRestorePointRequest(_message.Message):
     def groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Group names, in which `*` matches any text. At most 1,000."""
 
+    @_builtins.property
+    def exclude_groups(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Groups to leave out although `groups` matches them, in the same form. Brokers before 0.2.0 ignore this."""
+
     def __init__(
         self,
         *,
         topic_ids: _abc.Iterable[_builtins.bytes] | None = ...,
         groups: _abc.Iterable[_builtins.str] | None = ...,
+        exclude_groups: _abc.Iterable[_builtins.str] | None = ...,
+        queue_state_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["groups", b"groups", "topic_ids", b"topic_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["exclude_groups", b"exclude_groups", "groups", b"groups", "queue_state_bytes", b"queue_state_bytes", "topic_ids", b"topic_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
