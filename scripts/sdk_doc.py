@@ -142,7 +142,8 @@ def _stub(cls: type, members: list[tuple[str, Any]]) -> str:
 def _members(cls: type) -> list[tuple[str, Any]]:
     """Return the public methods and properties, with inherited ones last."""
     found: dict[str, Any] = {}
-    for each in cls.__mro__:
+    # Most methods of Admin are inherited, and the few for mirror links should not lead its section.
+    for each in reversed(cls.__mro__) if cls is streamkeep.Admin else cls.__mro__:
         if each.__module__.startswith("streamkeep"):
             for name, member in vars(each).items():
                 if not name.startswith("_") and isinstance(member, FunctionType | property):

@@ -22,7 +22,6 @@ import typing
 if typing.TYPE_CHECKING:
     from streamkeep import errors
     from streamkeep.admin.access import AccessDecision
-    from streamkeep.admin.admin import Admin
     from streamkeep.client import Client
     from streamkeep.consumer.consumer import Consumer
     from streamkeep.consumer.interceptors import ConsumerInterceptor
@@ -30,6 +29,7 @@ if typing.TYPE_CHECKING:
     from streamkeep.consumer.records import ConsumedBatch, Record
     from streamkeep.errors import StreamkeepError
     from streamkeep.groups.offsets import CommittedOffset
+    from streamkeep.mirror_admin import Admin
     from streamkeep.offsets import AtTime
     from streamkeep.producer.delivery import Deliveries, Delivery, RecordMetadata
     from streamkeep.producer.interceptors import ProducerInterceptor
@@ -45,7 +45,7 @@ if typing.TYPE_CHECKING:
 _MODULES = {
     "AccessDecision": "streamkeep.admin.access",
     "Acl": "streamkeep_common.image.access",
-    "Admin": "streamkeep.admin.admin",
+    "Admin": "streamkeep.mirror_admin",
     "AtTime": "streamkeep.offsets",
     "Client": "streamkeep.client",
     "CommittedOffset": "streamkeep.groups.offsets",

@@ -174,12 +174,12 @@ def _run(invocation: Invocation, config: LinkConfig, work: Callable[[Admin], Awa
     """Call `work` with an admin client for the mirror link's destination cluster, and return its result."""
     from streamctl.ui.interrupts import run
     from streamctl.ui.sdk_log import showing_sdk_warnings
-    from streamkeep.mirror.operations.steps import admin_of
+    from streamkeep import Admin
 
     async def connect() -> T:
         with showing_sdk_warnings(is_debug=invocation.debug):
             async with connected_to(invocation, config.destination) as client:
-                return await work(admin_of(client))
+                return await work(Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000)))
 
     return run(connect())
 
