@@ -125,6 +125,8 @@ def _query(
         pieces = chain.from_iterable(_formatted(each, invocation.output, max_rows) for each in results)
         run(_write_all(pieces, session, abort=client.close), for_reader=True)
         stats = session.stats()
+        for warning in session.warnings():
+            note(f"Warning: {warning}")
     if stats.records_read or stats.records_sampled:
         note(_summary(stats))
 

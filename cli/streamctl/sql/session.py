@@ -17,7 +17,9 @@ import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
 from streamctl.sql.conditions import record_filter
+from streamctl.sql.local_csv import LocalCsv, is_local_csv
 from streamctl.sql.results import Result, Row
+from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
 from streamkeep.blocking import Client
 from streamkeep.tables import ColumnError, ScanStats, TopicTable
 from streamkeep.tables.topic_table import quoted
@@ -25,6 +27,8 @@ from streamkeep_common.limits import GIB
 
 _FETCH_ROWS = 2_048
 _MISSING_TABLE = re.compile(r"Table with name (.+?) does not exist(!| because schema)")
+_SELF_REFERENCE = re.compile(r'Circular reference to CTE "(.+?)"')
+"""DuckDB's error for `with orders as (from orders)` while there is no table of that name."""
 _MISSING_FILE = re.compile(r'No files found that match the pattern "(.+)"')
 _STATUS_COLUMNS = (["Count"], ["Success"])
 """The column names that DuckDB returns for a statement that has no rows to show, such as COPY or SET."""
@@ -77,6 +81,8 @@ class Session:
         self._narrow_view: str | None = None
         self._cancel = threading.Event()
         self._database = _connect(options)
+        self._warnings: list[str] = []
+        self._csv = LocalCsv(self._database, options.spill_folder, self._cancel, self._warnings.append)
 
     def __enter__(self) -> Self:
         return self
@@ -94,6 +100,10 @@ class Session:
         each = [astuple(table.stats) for table in list(self._tables)]
         return ScanStats(*map(sum, zip(*each, strict=True)))
 
+    def warnings(self) -> list[str]:
+        """Return what the user must know about the results that have been read, as sentences."""
+        return list(dict.fromkeys(self._warnings))
+
     def run(self, sql: str, *, as_json: bool = False) -> Iterator[Result]:
         """Run the SQL statements in order, and yield the result of each statement that returns rows.
 
@@ -104,21 +114,21 @@ class Session:
             statements = self._database.extract_statements(sql)
             if not statements:
                 raise CommandError("the query is empty", ExitCode.USAGE)
-            if self._options.is_restricted and [each.type for each in statements] != [
-                duckdb.StatementType.SELECT
-            ]:
+            queries = [is_query(self._database, each) for each in statements]
+            if self._options.is_restricted and queries != [True]:
                 raise CommandError(
-                    "only a single SELECT, DESCRIBE or SUMMARIZE is allowed here", ExitCode.USAGE
+                    "only a single SELECT, PIVOT, DESCRIBE or SUMMARIZE is allowed here", ExitCode.USAGE
                 )
-            for statement in statements:
-                relation = self._relation(statement.query)
-                if statement.type == duckdb.StatementType.SELECT or relation.columns not in _STATUS_COLUMNS:
+            for statement, has_rows in zip(statements, queries, strict=True):
+                relation = self._relation(without_ending(statement.query))
+                if has_rows or relation.columns not in _STATUS_COLUMNS:
                     yield self._result(relation, as_json=as_json)
 
     def _relation(self, sql: str) -> duckdb.DuckDBPyRelation:
         self._drop_narrow_view()
         if not self._options.is_restricted:
             _extend_search_path(self._database)
+            sql = with_tables_renamed(self._database, sql, self._is_csv_file, self._csv.converted)
         if _SHOW_TABLES.fullmatch(sql):
             return self._database.sql("select unnest(?::varchar[]) as name", params=[list(self._topics)])
         for topic in self._opened:
@@ -129,11 +139,9 @@ class Session:
         while True:
             try:
                 return self._database.sql(sql)
-            except duckdb.CatalogException as error:
-                if (missing := _MISSING_TABLE.search(str(error))) is None:
-                    raise
-                topic = self._topic_named(missing[1].strip('"'), is_qualified=missing[2] != "!")
-                if topic in self._opened:
+            except (duckdb.CatalogException, duckdb.BinderException) as error:
+                topic = self._missing_topic(str(error))
+                if topic is None or topic in self._opened:
                     raise
                 if (relation := self._open(topic, sql)) is not None:
                     return relation
@@ -141,6 +149,17 @@ class Session:
                 if (file := _MISSING_FILE.search(str(error))) and file[1] in self._topics:
                     raise _needs_quotes(file[1]) from error
                 raise
+
+    def _missing_topic(self, message: str) -> str | None:
+        """Return the topic that DuckDB's error message misses as a table, or None for any other error."""
+        if missing := _MISSING_TABLE.search(message):
+            return self._topic_named(missing[1].strip('"'), is_qualified=missing[2] != "!")
+        if (own := _SELF_REFERENCE.search(message)) and own[1].lower() in map(str.lower, self._topics):
+            return self._topic_named(own[1], is_qualified=False)
+        return None
+
+    def _is_csv_file(self, name: str) -> bool:
+        return is_local_csv(name) and name.lower() not in map(str.lower, self._topics)
 
     def _hidden_topics(self, sql: str) -> Iterator[str]:
         """Yield the topics in `sql` whose names DuckDB would mistake for a file or a system view.

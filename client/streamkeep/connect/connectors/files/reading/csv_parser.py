@@ -17,6 +17,7 @@ from streamkeep.connect.connectors.files.reading.lines import Encoding
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
 from streamkeep.datatypes.values import encode, excerpt
 
+TOTALS = "this looks like a row of totals; remove it, or list the first column in types"
 _TOTAL = re.compile(r"\s*((grand )?totals?|sum|summe|gesamt):?\s*", re.IGNORECASE)
 _SWALLOWED_ROWS = (
     "a quoted field starts here and spans lines that look like separate rows; "
@@ -94,9 +95,7 @@ class CsvParser:
                 row.start: _SWALLOWED_ROWS for row in spanning if _are_rows(texts[row.start : row.end], table)
             }
         if final and data and data[-1].start not in errors and self._is_total(data[-1], table):
-            errors[data[-1].start] = (
-                "this looks like a row of totals; remove it, or list the first column in types"
-            )
+            errors[data[-1].start] = TOTALS
         good = [row for row in data if row.start not in errors]
         starts = [row.start for row in good]
         members, spellings = [], list(table.spellings)
