@@ -49,6 +49,16 @@ class OffsetTable:
         rows = connection.execute(self.table.select().filter_by(connector_id=self._context.id))
         return {(row.topic_id, row.partition_number): row.next_offset for row in rows}
 
+    def written_topics(self, connection: sa.Connection) -> set[str]:
+        """Return the topics from which the connector has written, under their routed names."""
+        if not sa.inspect(connection).has_table(self.table.name, self.table.schema):
+            return set()
+        columns = self.table.c
+        own = sa.select(columns.topic).where(
+            columns.connector_id == self._context.id, columns.next_offset > 0
+        )
+        return set(map(self._context.routed, connection.scalars(own.distinct())))
+
     def advance(self, connection: sa.Connection, span: Range) -> None:
         """Move the stored offset from `span.start` to `span.end`, or raise Unavailable if it has another
         value. The row stays locked until the transaction ends, so only one writer can succeed."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -16,7 +18,8 @@ class Settings:
     """`postgresql://user:password@host/database`, `sqlite:///file.db`, or another SQLAlchemy URL."""
     table: str = "{topic}"
     """The name of the table to write to. `{topic}` stands for the topic's name, and `{table}` for the part
-    after its last dot. In both, `.` and `-` become `_`."""
+    after its last dot. In both, `.` and `-` become `_`. Topics that would share a table in this way are
+    refused; to merge them, use a name without placeholders or a `route` transform."""
     schema: str | None = None
     """The database schema that holds the tables. The default is the connection's default schema."""
     mode: Literal["upsert", "insert"] = "upsert"
@@ -51,6 +54,13 @@ class Settings:
     def table_of(self, topic: str) -> str:
         parts = topic.replace("-", "_").split(".")
         return self.table.replace("{topic}", "_".join(parts)).replace("{table}", parts[-1])
+
+    def shared_tables(self, topics: Iterable[str], *, ignores_case: bool) -> dict[str, list[str]]:
+        """Return the tables that placeholders give to more than one of these topics, with those topics."""
+        by_table: dict[str, list[str]] = defaultdict(list)
+        for topic in sorted(set(topics)) if "{" in self.table else ():
+            by_table[self.table_of(topic).lower() if ignores_case else self.table_of(topic)].append(topic)
+        return {table: own for table, own in by_table.items() if len(own) > 1}
 
     def key_of(self, table: str) -> tuple[str, ...]:
         return tuple(self.key.get(table, ()) if isinstance(self.key, dict) else self.key)

@@ -37,6 +37,7 @@ class Sql(Settings, TransactionalSink):
 
     async def open(self) -> None:
         self._writer = Writer(self, self.context)
+        self._admitted: set[str] = set()
         self._thread = RealWorkers().start(f"sql-{self.context.name}")
 
     async def close(self) -> None:
@@ -50,13 +51,16 @@ class Sql(Settings, TransactionalSink):
                     await thread.close()
 
     async def check(self) -> None:
+        routed = await self._routed_topics()
+        await self._open_and_run(lambda writer: writer.check(routed))
+
+    async def _routed_topics(self) -> list[str]:
         topics = list(self.context.topics)
         if self.context.topic_pattern and "{" in self.table:
             admin = Admin(self.context.client)
             listed = await admin.list_topics(pattern=self.context.topic_pattern, internal=False)
             topics += [each.name for each in listed if each.name != self.context.dead_letters]
-        routed = [self.context.routed(topic) for topic in topics]
-        await self._open_and_run(lambda writer: writer.check(routed))
+        return [self.context.routed(topic) for topic in topics]
 
     async def delete(self) -> None:
         await self._open_and_run(Writer.delete_offsets)
@@ -86,6 +90,10 @@ class Sql(Settings, TransactionalSink):
             await self.close()
 
     async def stored_offset(self, partition: Partition) -> int:
+        if partition.topic not in self._admitted:  # A pattern can match a topic that was created just now.
+            routed = await self._routed_topics()
+            await self._run(lambda writer: writer.admit(routed))
+            self._admitted.add(partition.topic)
         return await self._run(lambda writer: writer.stored_offset(partition))
 
     async def write_range(self, span: Range, records: Sequence[Record]) -> None:

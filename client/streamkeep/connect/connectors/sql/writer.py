@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -31,6 +32,8 @@ from streamkeep.connect.connectors.sql.rows import (
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
 
+log = logging.getLogger(__name__)
+
 _DIALECTS: dict[str, type[Dialect]] = {"postgresql": PostgresDialect, "sqlite": SqliteDialect}
 _PRIVILEGES = {"upsert": ("SELECT", "INSERT", "UPDATE", "DELETE"), "insert": ("SELECT", "INSERT")}
 MAX_NAME_BYTES = 63
@@ -46,6 +49,7 @@ class Writer:
         self._settings = settings
         self._engine = create_engine(settings.url, context.policy)
         self._offsets = OffsetTable(settings.schema, settings.offsets_table, context)
+        self._topics: set[str] = set()
 
     def close(self) -> None:
         self._engine.dispose()
@@ -55,6 +59,7 @@ class Writer:
         indexes are missing, the message lists all the SQL that an administrator must run.
         """
         settings = self._settings
+        self.admit(topics)
         names = sorted(set(map(settings.table_of, topics))) if "{" in settings.table else [settings.table]
         if self._is_new_file():
             for name in names:
@@ -64,6 +69,32 @@ class Writer:
             connection.begin()
             offsets = self._missing_for(connection, settings.offsets_table)
             _require([*offsets, *(each for name in names for each in self._missing_for(connection, name))])
+
+    def admit(self, topics: Iterable[str]) -> None:
+        """Raise Refused if one of these topics would share its table with another, through a placeholder.
+
+        Topics that the connector has already merged get only a warning, because stopping would not undo that.
+        """
+        if (known := self._topics.union(topics)) == self._topics:
+            return
+        shared = self._settings.shared_tables(known, ignores_case=self._engine.name != "postgresql")
+        written = self._written_topics() if shared else set()
+        for table, own in shared.items():
+            problem = (
+                f'table = "{self._settings.table}" gives the topics {" and ".join(own)} the same table, '
+                f"{table}, in which their rows can replace each other. Give each topic a name of its own, "
+                'with "{topic}" or a `route` transform; to merge them on purpose, route them to one name'
+            )
+            if len(written.intersection(own)) < 2:
+                raise Refused(problem)
+            log.warning("%s", problem)
+        self._topics = known
+
+    def _written_topics(self) -> set[str]:
+        if self._is_new_file():
+            return set()
+        with self._engine.begin() as connection:
+            return self._offsets.written_topics(connection)
 
     def stored_offset(self, partition: Partition) -> int:
         with self._engine.begin() as connection:
@@ -93,6 +124,7 @@ class Writer:
 
     def write(self, span: Range, records: Sequence[Record]) -> None:
         topics = {record.topic for record in records}
+        self.admit(topics)  # Only now are the names known that a custom transform gives.
         with self._engine.connect() as connection:
             # Tables are created and altered in a separate transaction, because DDL commits in some databases.
             with connection.begin():
