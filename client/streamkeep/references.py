@@ -43,7 +43,9 @@ def read_variable(name: str) -> str:
 
 
 def read_file(path: Path, name: str) -> str:
-    """Return the text of a secret file without trailing line breaks. Errors refer to the file as `name`.
+    """Return the text of a secret file without a byte order mark or trailing line breaks.
+
+    Errors refer to the file as `name`.
 
     Raises FileNotFoundError if there is no such regular file, and ValueError if its content is unusable.
     """
@@ -54,6 +56,6 @@ def read_file(path: Path, name: str) -> str:
     if len(content) > MIB:
         raise ValueError(f"the secret file {name} is larger than 1 MiB")
     try:
-        return content.decode().rstrip("\r\n")
+        return content.decode("utf-8-sig").rstrip("\r\n")
     except UnicodeDecodeError:
         raise ValueError(f"the secret file {name} is not UTF-8") from None

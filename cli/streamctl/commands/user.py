@@ -152,7 +152,7 @@ def _decoded(password: bytes) -> str:
     if len(password) > MAX_PASSWORD_BYTES:
         raise ValueError(f"the password is longer than {MAX_PASSWORD_BYTES} bytes")
     try:
-        return password.decode().rstrip("\r\n")
+        return password.decode("utf-8-sig").rstrip("\r\n")
     except UnicodeDecodeError:
         raise ValueError("the password is not UTF-8") from None
 

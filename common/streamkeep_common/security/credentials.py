@@ -123,14 +123,14 @@ def _checked_token(text: object) -> str:
 
 
 def read_secret(path: str | os.PathLike[str] | None, kind: str) -> str:
-    """Read a password or token from a file, without trailing newlines.
+    """Read a password or token from a file, without a byte order mark or trailing newlines.
 
     Raises ValueError if the file is unreadable, empty or too long. `kind` ("password" or "token") names the
     secret in the error message.
     """
     assert path is not None, "a secret or a file is required"
     try:
-        with open(path, encoding="utf-8") as file:
+        with open(path, encoding="utf-8-sig") as file:
             text = file.read(MAX_SECRET_CHARACTERS + 1).rstrip("\r\n")
     except OSError as error:
         raise UnusableSecretError(f"cannot read the {kind} file {path}: {error.strerror}") from None
