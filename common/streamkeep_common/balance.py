@@ -1,0 +1,141 @@
+"""Judges how replicas and leaders are spread over brokers and racks.
+
+Placement, the rebalance planner, the health check and the coordinator's metrics share these rules, so a
+rebalance removes everything that is reported here. A partition is given as its replicas, preferred leader
+first. One that is being moved counts at its target.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+Replicas = tuple[int, ...]
+
+TOLERATED_COUNT = 3
+TOLERATED_SHARE = 0.2
+"""Two brokers are uneven if one has more than TOLERATED_COUNT, and more than this share, above the other."""
+
+
+class Broker(Protocol):
+    """What these rules need to know about a broker."""
+
+    @property
+    def broker_id(self) -> int: ...
+    @property
+    def rack(self) -> str: ...
+    @property
+    def draining(self) -> bool: ...
+
+
+class Racks:
+    """The racks of a cluster. A broker without a rack is a rack of its own.
+
+    `members` are the brokers that should hold replicas: all but the drained ones. A fenced broker is a
+    member, because most outages are short.
+    """
+
+    def __init__(self, brokers: Iterable[Broker]) -> None:
+        self._rack_of: dict[int, str | int] = {}
+        self._sizes: Counter[str | int] = Counter()
+        self.members: dict[int, None] = {}
+        for broker in sorted(brokers, key=lambda each: each.broker_id):
+            rack = self._rack_of[broker.broker_id] = broker.rack or broker.broker_id
+            if not broker.draining:
+                self.members[broker.broker_id] = None
+                self._sizes[rack] += 1
+
+    def of(self, replicas: Iterable[int]) -> list[str | int]:
+        """Return the rack of each replica."""
+        return [self._rack_of.get(each, each) for each in replicas]
+
+    def gain(self, replicas: Sequence[int], source: int, destination: int) -> int:
+        """Rate a replica's move: positive if it spreads the racks better, and negative if it crowds them."""
+        old, new, *racks = self.of((source, destination, *replicas))
+        return 0 if old == new else racks.count(old) - racks.count(new) - 1
+
+    def allows(self, replicas: Sequence[int], source: int, destination: int) -> bool:
+        """Return whether a replica can move to `destination` without crowding a rack."""
+        return destination not in replicas and self.gain(replicas, source, destination) >= 0
+
+    def is_violated(self, replicas: Sequence[int]) -> bool:
+        """Return whether a rack has two replicas more than another rack that has a broker to spare."""
+        racks = self.of(replicas)
+        if len(set(racks)) == len(racks):
+            return False
+        most = max(map(racks.count, racks))
+        used = self.of(each for each in replicas if each in self.members)
+        return any(
+            racks.count(rack) <= most - 2 and used.count(rack) < size for rack, size in self._sizes.items()
+        )
+
+    def successor_limit(self, leader: int, led: int) -> int:
+        """Return how many of the `led` partitions of `leader` may fail over to any one broker.
+
+        Their successors should be in other racks. The limit is a quarter above an even share among those, and
+        if racks allow, at most twice an even share among all brokers. Two are added for small counts.
+        """
+        others = max(len(self.members) - 1, 1)
+        heirs = len(self.members) - self._sizes[self._rack_of.get(leader, leader)] or others
+        return max(led // heirs, min(5 * led // (4 * heirs), 2 * led // others)) + 2
+
+
+class Gap(NamedTuple):
+    """Two brokers that are uneven, and the replicas or preferred leaders that each has."""
+
+    busiest: int
+    most: int
+    idlest: int
+    fewest: int
+
+
+class Balance(NamedTuple):
+    """What a rebalance would repair. A gap is None if no move could narrow one."""
+
+    rack_violations: frozenset[Replicas]
+    replicas: Gap | None
+    leaders: Gap | None
+
+
+def survey(brokers: Iterable[Broker], partitions: Mapping[Replicas, int]) -> Balance:
+    """Find rack violations and unevenness. `partitions` counts the partitions that have each replica list."""
+    racks = Racks(brokers)
+    replicas: Counter[int] = Counter()
+    leaders: Counter[int] = Counter()
+    held: dict[int, list[Replicas]] = {each: [] for each in racks.members}
+    for brokers_of_one, count in partitions.items():
+        leaders[brokers_of_one[0]] += count
+        for each in brokers_of_one:
+            replicas[each] += count
+            if each in held:
+                held[each].append(brokers_of_one)
+
+    def can_move(source: int, destination: int) -> bool:
+        return any(racks.allows(each, source, destination) for each in held[source])
+
+    def can_lead(source: int, destination: int) -> bool:
+        return any(each[0] == source for each in held[destination])
+
+    return Balance(
+        frozenset(filter(racks.is_violated, partitions)),
+        _gap(racks, replicas, can_move),
+        _gap(racks, leaders, can_lead),
+    )
+
+
+def _gap(racks: Racks, counts: Counter[int], can_narrow: Callable[[int, int], bool]) -> Gap | None:
+    """Return a gap that one move can narrow. Only the extremes of each rack are compared."""
+    by_rack: dict[str | int, list[int]] = {}
+    ordered = sorted(racks.members, key=counts.__getitem__)
+    for broker_id, rack in zip(ordered, racks.of(ordered), strict=True):
+        by_rack.setdefault(rack, []).append(broker_id)
+    idlest = [each[0] for each in by_rack.values()]
+    for source in sorted((each[-1] for each in by_rack.values()), key=lambda each: -counts[each]):
+        most = counts[source]
+        for destination in idlest:
+            if most - counts[destination] <= max(TOLERATED_COUNT, TOLERATED_SHARE * most):
+                break
+            if can_narrow(source, destination):
+                return Gap(source, most, destination, counts[destination])
+    return None
