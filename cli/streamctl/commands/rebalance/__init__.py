@@ -1,0 +1,1 @@
+"""`streamctl cluster rebalance`: its planner, its schedule, and the command that runs them."""
