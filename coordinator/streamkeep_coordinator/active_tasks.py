@@ -15,9 +15,12 @@ from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_coordinator.automatic_elections import AutomaticElections
 from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Controller
-from streamkeep_coordinator.metadata.internal_topics import add_replicas, lacking_replicas
+from streamkeep_coordinator.metadata import Decision
+from streamkeep_coordinator.metadata.internal_topics import add_replicas, crowding_a_rack, lacking_replicas
+from streamkeep_coordinator.metadata.placement.plans import repair_racks
 from streamkeep_coordinator.session_manager import SessionManager
 from streamkeep_coordinator.sessions import SessionTimes
+from streamkeep_proto.v1.coordinator_pb2 import ReassignPartitionsResponse
 
 POLL_INTERVAL_S = 5.0
 """How often to check whether internal topics can get more replicas.
@@ -30,7 +33,7 @@ _logger = logging.getLogger(__name__)
 
 
 class InternalTopicUpkeep:
-    """Periodically adds replicas to internal topics as brokers join. Fatal errors go to `on_failure`."""
+    """Extends internal topics to the brokers and racks that join. Fatal errors go to `on_failure`."""
 
     def __init__(
         self, controller: Controller, clock: Clock, *, on_failure: Callable[[Exception], None]
@@ -53,23 +56,23 @@ class InternalTopicUpkeep:
     async def _keep_replicated(self) -> None:
         while True:
             await self._clock.sleep(POLL_INTERVAL_S)
-            topic = lacking_replicas(self._controller.image)
-            if topic is None:
-                continue
-            try:
-                done = await self._controller.execute(partial(add_replicas, name=topic.name))
-            except StreamkeepError as error:
-                _logger.warning("could not add replicas to %s, will retry: %s", topic.name, error)
-                continue
-            begun = [each for each in done.answer.outcomes if not each.HasField("error")]
-            if begun:
-                replicas = len(begun[0].to_replicas)
-                _logger.info(
-                    "more brokers are available: expanding %d partitions of %s to %d replicas",
-                    len(begun),
-                    topic.name,
-                    replicas,
-                )
+            if (topic := lacking_replicas(self._controller.image)) is not None:
+                await self._move(add_replicas, topic.name, "more brokers are available: expanding")
+            elif (topic := crowding_a_rack(self._controller.image)) is not None:
+                await self._move(repair_racks, topic.name, "more racks are available: spreading")
+
+    async def _move(
+        self, command: Callable[..., Decision[ReassignPartitionsResponse]], name: str, doing: str
+    ) -> None:
+        try:
+            done = await self._controller.execute(partial(command, name=name))
+        except StreamkeepError as error:
+            _logger.warning("could not add replicas to %s, will retry: %s", name, error)
+            return
+        begun = [each for each in done.answer.outcomes if not each.HasField("error")]
+        if begun:
+            replicas = len(begun[0].to_replicas)
+            _logger.info("%s %d partitions of %s to %d replicas", doing, len(begun), name, replicas)
 
 
 class ActiveTasks:

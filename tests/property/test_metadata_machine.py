@@ -88,6 +88,8 @@ def check_counts(image: ClusterImage, partitions: list[PartitionImage]) -> None:
     """All that is kept along equals a count from nothing."""
     assert image.leader_counts == Counter(each.leader for each in partitions)
     assert image.replica_counts == Counter(member for each in partitions for member in each.replicas)
+    pairs = {(a, b): count for a, counts in image.successors.items() for b, count in counts.items()}
+    assert pairs == Counter(each.replicas[:2] for each in partitions if len(each.replicas) > 1)
     assert image.directory_counts == Counter(each_id for each in partitions for each_id in each.directory_ids)
     hosted: dict[int, Counter[bytes]] = {}
     for each in partitions:

@@ -210,6 +210,7 @@ class ImageEdit:
             replica_counts=self._counts.replicas.freeze(),
             directory_counts=self._counts.directories.freeze(),
             hosted=self._counts.hosted(),
+            successors=self._counts.successors(),
             access=self._image.access if self._access is None else self._access.freeze(),
         )
         return after, self._delta(after)

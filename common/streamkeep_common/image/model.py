@@ -191,6 +191,9 @@ class ClusterImage:
     at only that broker's topics. It does not list partitions: that would take 60 MiB for 200,000 partitions
     on 1,000 brokers, and scanning a topic's partitions is cheap.
 
+    `successors[a][b]` is the number of partitions whose first two replicas are a and b. If broker a fails,
+    they normally fail over to broker b.
+
     `removed_brokers` holds the last epoch of each removed broker. A broker that reuses the id starts above
     that epoch, because the old process may only be paused, and its requests must not count for the new one.
     """
@@ -208,6 +211,7 @@ class ClusterImage:
     replica_counts: Mapping[int, int] = field(default_factory=dict)
     directory_counts: Mapping[bytes, int] = field(default_factory=dict)
     hosted: Mapping[int, PersistentMap[bytes, int]] = field(default_factory=dict)
+    successors: Mapping[int, Mapping[int, int]] = field(default_factory=dict)
     access: AccessImage = field(default_factory=AccessImage)
 
     @property

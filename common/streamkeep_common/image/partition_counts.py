@@ -55,6 +55,8 @@ class PartitionCounts:
         self.directories = CountEdit(image.directory_counts)
         self._hosted = image.hosted
         self._hosted_edits: dict[int, MapEdit[bytes, int]] = {}
+        self._successors = image.successors
+        self._successor_edits: dict[int, CountEdit[int]] = {}
 
     def add(self, partitions: Sequence[PartitionImage]) -> None:
         """Add the new partitions of one topic to the leader and replica counts."""
@@ -86,6 +88,13 @@ class PartitionCounts:
         frozen = {broker_id: edit.freeze() for broker_id, edit in self._hosted_edits.items()}
         return {broker_id: topics for broker_id, topics in {**self._hosted, **frozen}.items() if topics}
 
+    def successors(self) -> Mapping[int, Mapping[int, int]]:
+        """Return the number of partitions by their first replica, and then by their second."""
+        if not self._successor_edits:
+            return self._successors
+        frozen = {leader: edit.freeze() for leader, edit in self._successor_edits.items()}
+        return {leader: counts for leader, counts in {**self._successors, **frozen}.items() if counts}
+
     def _count(self, partitions: Sequence[PartitionImage], sign: int) -> None:
         for leader, count in Counter(each.leader for each in partitions).items():
             self.leaders.add(leader, sign * count)
@@ -102,6 +111,11 @@ class PartitionCounts:
         for broker_id, count in Counter(chain.from_iterable(each.replicas for each in partitions)).items():
             self.replicas.add(broker_id, sign * count)
             self._host(broker_id, topic_id, sign * count)
+        pairs = Counter(each.replicas[:2] for each in partitions if len(each.replicas) > 1)
+        for (leader, successor), count in pairs.items():
+            if leader not in self._successor_edits:
+                self._successor_edits[leader] = CountEdit(self._successors.get(leader, {}))
+            self._successor_edits[leader].add(successor, sign * count)
 
     def _host(self, broker_id: int, topic_id: bytes, count: int) -> None:
         edit = self._hosted_edits.get(broker_id)

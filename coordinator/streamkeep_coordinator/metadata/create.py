@@ -106,7 +106,7 @@ def create_topic(
     check_settings_known(draft.image, settings)
     count = new.partitions or defaults.partitions
     _check_partitions(draft, count, count)
-    replicas = _replication_factor(draft.image, new, defaults)
+    replicas = _replication_factor(draft.image, new, defaults, internal=internal)
     topic = TopicImage(topic_id, new.name, internal=internal)
     records = [MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=new.name, internal=internal))]
     for name, value in settings.items():
@@ -189,8 +189,10 @@ def _check_partitions(draft: Draft, total: int, added: int) -> None:
         )
 
 
-def _replication_factor(image: ClusterImage, new: NewTopic, defaults: TopicDefaults) -> int:
-    able = len(candidates(image)) + len(fenced_candidates(image))
+def _replication_factor(
+    image: ClusterImage, new: NewTopic, defaults: TopicDefaults, *, internal: bool
+) -> int:
+    able = len(candidates(image, internal=internal)) + len(fenced_candidates(image))
     wanted = new.replication_factor or min(defaults.replication_factor, max(able, 1))
     if wanted > MAX_REPLICATION_FACTOR:
         raise InvalidReplicationFactorError(
@@ -202,7 +204,7 @@ def _replication_factor(image: ClusterImage, new: NewTopic, defaults: TopicDefau
 def _new_partitions(
     image: ClusterImage, topic: TopicImage, count: int, replication_factor: int
 ) -> list[MetadataRecord]:
-    placement = Placement(image, topic.partitions)
+    placement = Placement(image, topic.partitions, internal=topic.internal)
     first = len(topic.partitions)
     return [
         _new_partition(image, topic.topic_id, number, placement.place(replication_factor))

@@ -1,4 +1,4 @@
-"""Creates the internal topics for consumer offsets and transactions, and adds replicas as brokers join."""
+"""Creates the internal topics for consumer offsets and transactions, and extends them as brokers join."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from streamkeep_coordinator.metadata.create import TopicDefaults, create_topic
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import find_topic
 from streamkeep_coordinator.metadata.placement.placement import candidates
-from streamkeep_coordinator.metadata.placement.plans import reassign_partitions
+from streamkeep_coordinator.metadata.placement.plans import RackRepairTargets, reassign_partitions
 from streamkeep_coordinator.metadata.topic_settings import CLEANUP_POLICY
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
@@ -62,6 +62,18 @@ def lacking_replicas(image: ClusterImage) -> TopicImage | None:
     for name in INTERNAL_TOPIC_LEVELS:
         topic = image.topic(name)
         if topic is not None and topic.internal and topic.replication_factor < wanted:
+            return topic
+    return None
+
+
+def crowding_a_rack(image: ClusterImage) -> TopicImage | None:
+    """Return an internal topic with a rack violation that can be repaired now, or None.
+
+    Internal topics take the first brokers that start, which are often all in one rack.
+    """
+    for name in INTERNAL_TOPIC_LEVELS:
+        topic = image.topic(name)
+        if topic is not None and topic.internal and any(RackRepairTargets(image, topic).partitions()):
             return topic
     return None
 

@@ -1,17 +1,22 @@
 """Spreads new and reassigned replicas, and their leaders, across brokers, racks and log directories.
 
-The algorithm is greedy and places one replica at a time. It balances the topic first and the cluster second,
-and breaks ties by lowest broker id, so that placement is deterministic.
+The algorithm is greedy and places one replica at a time. Racks come first: a replica goes to a rack that has
+the fewest of its partition, even if that rack is down. It then balances the topic first and the cluster
+second, and breaks ties by lowest broker id, so that placement is deterministic.
+
+A partition's second replica is its leader's *successor*. No broker may be the successor for too many of one
+leader's partitions, in all topics together, so that many brokers share the load of one that fails.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import groupby
 from typing import NamedTuple
 
+from streamkeep_common.balance import Racks
 from streamkeep_common.errors import InvalidReplicationFactorError
 from streamkeep_common.image import BrokerImage, ClusterImage, PartitionImage
 
@@ -23,13 +28,16 @@ class Placed(NamedTuple):
     directory_ids: tuple[bytes, ...]
 
 
-def candidates(image: ClusterImage) -> list[BrokerImage]:
-    """Return the brokers that can accept a replica now: live, not drained and with a writable directory."""
-    return [
-        broker
-        for broker in image.brokers.values()
-        if not broker.fenced and not broker.draining and roomy_directories(broker)
-    ]
+def candidates(image: ClusterImage, *, internal: bool = False) -> list[BrokerImage]:
+    """Return the brokers that can accept a replica now: live, not drained and with a writable directory.
+
+    If all disks are full, a new `internal` topic may still use them, because they keep a reserve for it.
+    """
+    live = [broker for broker in image.brokers.values() if not broker.fenced and not broker.draining]
+    roomy = [broker for broker in live if roomy_directories(broker)]
+    if roomy or not internal:
+        return roomy
+    return [broker for broker in live if not all(map(broker.is_stalled, broker.directory_ids))]
 
 
 def fenced_candidates(image: ClusterImage) -> list[BrokerImage]:
@@ -62,13 +70,18 @@ class Placement:
     """Chooses brokers and log directories for new replicas, one replica at a time.
 
     Pass a topic's current partitions as `existing` to keep that topic balanced. Without them, only the
-    brokers' overall load is taken into account.
+    brokers' overall load is taken into account. `internal` has the same meaning as in `candidates`.
     """
 
-    def __init__(self, image: ClusterImage, existing: Iterable[PartitionImage] = ()) -> None:
-        self._brokers = candidates(image)
+    def __init__(
+        self, image: ClusterImage, existing: Iterable[PartitionImage] = (), *, internal: bool = False
+    ) -> None:
+        self._brokers = candidates(image, internal=internal)
         self._fenced = fenced_candidates(image)
         self._able = {broker.broker_id: broker for broker in self._brokers}
+        self._image = image
+        self._racks = Racks(image.brokers.values())
+        self._successors: dict[int, Counter[int]] = {}
         self._leaders = Counter(image.leader_counts)
         self._replicas = Counter(image.replica_counts)
         self._directories = Counter(image.directory_counts)
@@ -83,62 +96,84 @@ class Placement:
         """
         self._topic_leaders: Counter[int] = Counter()
         self._topic_replicas: Counter[int] = Counter()
-        self._successors: Counter[tuple[int, ...]] = Counter()
-        """Counts the topic's partitions by their first two replicas: the leader and its likely successor.
-
-        Placement prefers rare pairs, so that many brokers share the partitions that a failed broker led.
-        """
         for partition in existing:
             self._topic_leaders[partition.replicas[0]] += 1
-            self._successors[partition.replicas[:2]] += 1
             self._topic_replicas.update(partition.target_replicas)
         self._as_leaders = _Queue(self._brokers, self._leader_load)
-        self._as_followers = _Racks(self._brokers, self._follower_load)
-        self._as_fenced_followers = _Racks(self._fenced, self._follower_load)
+        self._as_followers = _Racks(self._brokers, self._fenced, self._follower_load)
 
     def place(self, replication_factor: int) -> Placed:
         """Choose the replicas of a new partition. The first replica is always on a live broker.
 
-        If there are too few live brokers, followers are placed on fenced ones, because most outages are
-        short. Raises InvalidReplicationFactorError if no broker is live or there are fewer brokers than
-        `replication_factor`.
+        A follower is placed on a fenced broker if its rack needs a replica or too few brokers are live,
+        because most outages are short. Raises InvalidReplicationFactorError if no broker is live or there are
+        fewer brokers than `replication_factor`.
         """
         self._check(replication_factor)
         chosen = [self._leader()]
         while len(chosen) < replication_factor:
-            follower = self._as_followers.least(chosen) or self._as_fenced_followers.least(chosen)
+            follower = self._follower(chosen)
             assert follower is not None, "not enough brokers"
             chosen.append(follower)
         self._count_leader(chosen[0])
-        return self._placed(self._spread_successors(chosen))
+        order = self.order_followers([each.broker_id for each in chosen])
+        return self._placed([self._image.brokers[each] for each in order])
 
     def extend(self, kept: Iterable[BrokerImage], count: int, *, without: int = 0) -> Placed | None:
         """Choose brokers for `count` more replicas of a partition that keeps its replicas on `kept`.
 
-        The broker with the id `without` is never chosen. Returns only the new replicas, or None if there are
-        not enough brokers.
+        The broker with the id `without` is never chosen. A fenced broker is chosen only if its rack needs the
+        replica and a live broker could have taken it. But if `without` is fenced, the partition already lacks
+        a copy, which must not wait for a rack. Returns only the new replicas, or None if there are not enough
+        live brokers.
         """
         chosen = list(kept)
         first = len(chosen)
+        taken = {without, *(each.broker_id for each in chosen)}
+        if len(self._able) - len(taken & self._able.keys()) < count:
+            return None
+        is_urgent = without in self._image.brokers and not self._image.is_live(without)
         for _ in range(count):
-            follower = self._as_followers.least(chosen, without)
-            if follower is None:
-                return None
+            follower = self._follower(chosen, without, live_only=is_urgent)
+            assert follower is not None, "not enough brokers"
             chosen.append(follower)
         return self._placed(chosen[first:])
 
-    def lead(self, replicas: Sequence[int]) -> int:
-        """Choose a partition's preferred leader among `replicas`, and count it toward that broker's load.
+    def recount(self, before: Sequence[int], after: Sequence[int]) -> None:
+        """Update the successor counts for a partition whose replicas change.
+
+        Leave `after` empty if `order_followers` is going to choose the successor, because it counts that.
+        """
+        for replicas, change in ((before, -1), (after, 1)):
+            if len(replicas) > 1:
+                self._successors_of(replicas[0])[replicas[1]] += change
+
+    def lead(self, replicas: Sequence[int], *, instead_of: int) -> list[int]:
+        """Return `replicas` with a new preferred leader first, which is counted toward that broker's load.
 
         This is the available broker that leads the fewest of the topic's partitions, or the first replica if
-        no broker is available.
+        no broker is available. Do not call `place` for the same topic afterwards.
         """
         able = [self._able[each] for each in replicas if each in self._able]
         if not able:
-            return replicas[0]
+            return list(replicas)
+        self._leaders[instead_of] -= 1
+        self._topic_leaders[instead_of] -= 1
         leader = min(able, key=self._leader_load)
         self._count_leader(leader)
-        return leader.broker_id
+        return [leader.broker_id, *(each for each in replicas if each != leader.broker_id)]
+
+    def order_followers(self, replicas: Sequence[int]) -> list[int]:
+        """Return `replicas` with the follower that succeeds this leader least often in second place.
+
+        Followers in other racks come first, because a leader's rack may fail with it.
+        """
+        leader, *followers = replicas
+        if followers:
+            counts, own_rack = self._successors_of(leader), self._racks.of([leader])
+            followers.sort(key=lambda each: (self._racks.of([each]) == own_rack, counts[each]))
+            counts[followers[0]] += 1
+        return [leader, *followers]
 
     def directory(self, broker: BrokerImage) -> bytes:
         """Choose the broker's directory with the fewest replicas, breaking ties by registration order.
@@ -174,23 +209,33 @@ class Placement:
             tuple(broker.broker_id for broker in chosen), tuple(self.directory(broker) for broker in chosen)
         )
 
-    def _spread_successors(self, chosen: list[BrokerImage]) -> list[BrokerImage]:
-        """Reorder a new partition's followers, so that partitions with the same leader fail over differently.
+    def _follower(
+        self, chosen: Sequence[BrokerImage], without: int = 0, *, live_only: bool = False
+    ) -> BrokerImage | None:
+        """Return the broker for a partition's next replica, given the brokers already `chosen` for it."""
+        taken = {without, *(broker.broker_id for broker in chosen)}
+        tests: list[Callable[[int], bool]] = [taken.__contains__]
+        if len(chosen) == 1:
+            counts = self._successors_of(chosen[0].broker_id)
+            limit = self._racks.successor_limit(chosen[0].broker_id, counts.total())
+            tests.insert(0, lambda each: each in taken or counts[each] + 1 >= limit)
+        for queues in self._as_followers.by_preference(chosen, live_only=live_only):
+            for is_excluded in tests:
+                if found := [each for queue in queues if (each := queue.least(is_excluded))]:
+                    return min(found).broker
+        return None
 
-        The first follower is the likely next leader. Varying it spreads a failed broker's load over many
-        brokers.
-        """
-        leader, *followers = chosen
-        followers.sort(key=lambda each: self._successors[leader.broker_id, each.broker_id])
-        self._successors[tuple(broker.broker_id for broker in (leader, *followers[:1]))] += 1
-        return [leader, *followers]
+    def _successors_of(self, leader: int) -> Counter[int]:
+        if leader not in self._successors:
+            self._successors[leader] = Counter(self._image.successors.get(leader, {}))
+        return self._successors[leader]
 
     def _count_leader(self, broker: BrokerImage) -> None:
         self._leaders[broker.broker_id] += 1
         self._topic_leaders[broker.broker_id] += 1
 
     def _leader(self) -> BrokerImage:
-        found = self._as_leaders.least(())
+        found = self._as_leaders.least(lambda _: False)
         assert found is not None, "not enough brokers"
         return found.broker
 
@@ -232,10 +277,10 @@ class _Queue:
         self._heap = [_Loaded(load(broker), broker) for broker in brokers]
         heapify(self._heap)
 
-    def least(self, taken: Collection[int]) -> _Loaded | None:
-        """Return the least loaded broker that is not in `taken`, or None."""
+    def least(self, is_excluded: Callable[[int], bool]) -> _Loaded | None:
+        """Return the least loaded broker whose id is not excluded, or None."""
         passed = []
-        while (top := self._top()) is not None and top.broker.broker_id in taken:
+        while (top := self._top()) is not None and is_excluded(top.broker.broker_id):
             passed.append(heappop(self._heap))
         for each in passed:
             heappush(self._heap, each)
@@ -252,37 +297,29 @@ class _Queue:
 
 
 class _Racks:
-    """Groups brokers by rack and orders each rack by load."""
+    """Groups the live and the fenced brokers by rack, and orders each group by load."""
 
     def __init__(
-        self, brokers: Iterable[BrokerImage], load: Callable[[BrokerImage], tuple[int, ...]]
+        self,
+        live: Iterable[BrokerImage],
+        fenced: Iterable[BrokerImage],
+        load: Callable[[BrokerImage], tuple[int, ...]],
     ) -> None:
-        self._queues = {
-            rack: _Queue(members, load) for rack, members in groupby(sorted(brokers, key=_rack), key=_rack)
-        }
+        self._live, self._fenced = (
+            {rack: _Queue(members, load) for rack, members in groupby(sorted(brokers, key=_rack), key=_rack)}
+            for brokers in (live, fenced)
+        )
 
-    def least(self, chosen: Collection[BrokerImage], without: int = 0) -> BrokerImage | None:
-        """Return the broker for a partition's next replica, given the brokers already `chosen` for it.
+    def by_preference(self, chosen: Iterable[BrokerImage], *, live_only: bool) -> Iterator[list[_Queue]]:
+        """Yield the groups to try for a partition's next replica, given the brokers already `chosen` for it.
 
-        This is the least loaded broker in the racks that have the fewest of the partition's replicas,
-        excluding the broker `without`. A broker without a rack counts as its own rack.
+        The racks that have the fewest of its replicas come first, and within them the live brokers. A broker
+        without a rack counts as its own rack.
         """
-        taken = {without, *(broker.broker_id for broker in chosen)}
-        if len(self._queues) == 1:
-            (queue,) = self._queues.values()
-            found = queue.least(taken)
-            return None if found is None else found.broker
-        held = Counter(broker.rack for broker in chosen if broker.rack)
-        for count in sorted({held[rack] for rack in self._queues}):
-            found = self._least_of([rack for rack in self._queues if held[rack] == count], taken)
-            if found is not None:
-                return found.broker
-        return None
-
-    def _least_of(self, racks: Collection[str], taken: Collection[int]) -> _Loaded | None:
-        """Return the least loaded broker in these racks that is not in `taken`, or None."""
-        found = (self._queues[rack].least(taken) for rack in racks)
-        return min((each for each in found if each is not None), default=None)
+        held = [broker.rack for broker in chosen if broker.rack]
+        for count in range(len(held) + 1):
+            for queues in (self._live,) if live_only else (self._live, self._fenced):
+                yield [queue for rack, queue in queues.items() if held.count(rack) == count]
 
 
 def _rack(broker: BrokerImage) -> str:

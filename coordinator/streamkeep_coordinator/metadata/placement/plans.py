@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Protocol
 
+from streamkeep_common.balance import Racks
 from streamkeep_common.errors import (
     InvalidReplicaAssignmentError,
     InvalidReplicationFactorError,
@@ -95,6 +96,13 @@ def _outcomes(
             raise InvalidRequestError(
                 "the request has no plan, or a kind of plan that this version does not support"
             )
+
+
+def repair_racks(image: ClusterImage, *, name: str) -> Decision[ReassignPartitionsResponse]:
+    """Start moving one replica out of the most crowded rack, in each of a topic's partitions that has one."""
+    draft = Draft(image)
+    outcomes = _carry_out(draft, image, RackRepairTargets(image, find_topic(image, name)))
+    return draft.decide(ReassignPartitionsResponse(outcomes=islice(outcomes, MAX_MOVES_PER_REQUEST)))
 
 
 def _carry_out(draft: Draft, image: ClusterImage, plan: Plan) -> Iterator[ReassignmentOutcome]:
@@ -198,14 +206,49 @@ class EmptyBrokerTargets:
             )
         at = partition.replicas.index(self._broker_id)
         replicas = [*kept[:at], *found.replicas, *kept[at:]]
-        # The preferred leader was replaced, so prefer the broker that leads the fewest partitions.
         if at == 0:
-            leader = self._placement.lead(replicas)
-            replicas = [leader, *(each for each in replicas if each != leader)]
-        (new_directory,) = found.directory_ids
-        return Placed(
-            tuple(replicas), tuple(partition.directory_of(each) or new_directory for each in replicas)
-        )
+            replicas = self._placement.lead(replicas, instead_of=self._broker_id)
+        return _reordered(self._placement, partition, replicas, found)
+
+
+def _reordered(placement: Placement, partition: PartitionImage, replicas: list[int], new: Placed) -> Placed:
+    """Return the target `replicas` with a new choice of successor. `new` has the replicas that are added."""
+    placement.recount(partition.replicas, ())
+    ordered = tuple(placement.order_followers(replicas))
+    directories = dict(
+        zip(partition.replicas + new.replicas, partition.directory_ids + new.directory_ids, strict=True)
+    )
+    return Placed(ordered, tuple(directories[each] for each in ordered))
+
+
+class RackRepairTargets:
+    """A `Plan` that repairs a topic's rack violations, as far as the brokers that are available now allow."""
+
+    def __init__(self, image: ClusterImage, topic: TopicImage) -> None:
+        self._image = image
+        self._topic = topic
+        self._racks = Racks(image.brokers.values())
+        self._available = [each.broker_id for each in candidates(image)]
+        self._placement = Placement(image, topic.partitions)
+
+    def partitions(self) -> Iterator[tuple[str, int]]:
+        for each in self._topic.partitions:
+            if not each.is_moving and self._racks.is_violated(each.replicas) and self._crowded(each):
+                yield self._topic.name, each.partition
+
+    def _crowded(self, partition: PartitionImage) -> list[int]:
+        """Return the followers that an available broker in an emptier rack could replace."""
+        replicas = partition.replicas
+        spare = [each for each in self._available if each not in replicas]
+        return [old for old in replicas[1:] if any(self._racks.gain(replicas, old, new) > 0 for new in spare)]
+
+    def target(self, topic: TopicImage, partition: PartitionImage) -> Placed | None:
+        old = self._crowded(partition)[-1]
+        kept = [each for each in partition.replicas if each != old]
+        found = self._placement.extend([self._image.brokers[each] for each in kept], 1, without=old)
+        assert found is not None, f"no broker to spare for {topic.name}"
+        replicas = self._placement.lead([*kept, *found.replicas], instead_of=kept[0])
+        return _reordered(self._placement, partition, replicas, found)
 
 
 class ReplicationFactorTargets:
@@ -234,8 +277,9 @@ class ReplicationFactorTargets:
     def target(self, topic: TopicImage, partition: PartitionImage) -> Placed:
         """Return the partition's replicas with some appended or removed, to reach the new replication factor.
 
-        The replicas that stay keep their order. Raises InvalidReplicationFactorError if there are too few
-        brokers.
+        The replicas that stay keep their order, except in an internal topic that gains replicas: its leaders
+        host the groups or transactions, and are spread over the new brokers too. Raises
+        InvalidReplicationFactorError if there are too few brokers.
         """
         check_idle(topic, partition)
         kept = list(partition.replicas)
@@ -245,6 +289,10 @@ class ReplicationFactorTargets:
         found = self._placement.extend(brokers, self._wanted - len(kept))
         if found is None:
             raise InvalidReplicationFactorError(too_few(self._wanted, len(candidates(self._image))))
+        if topic.internal and found.replicas:
+            replicas = self._placement.lead([*kept, *found.replicas], instead_of=kept[0])
+            return _reordered(self._placement, partition, replicas, found)
+        self._placement.recount(partition.replicas, [*kept, *found.replicas])
         directories = [partition.directory_ids[partition.replicas.index(each)] for each in kept]
         return Placed((*kept, *found.replicas), (*directories, *found.directory_ids))
 

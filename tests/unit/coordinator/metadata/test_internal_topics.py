@@ -143,3 +143,13 @@ def test_adding_replicas_changes_nothing_if_brokers_were_fenced_meanwhile(replic
     decision = add_replicas(image, name=OFFSETS_TOPIC)
     assert not decision.records
     assert not decision.answer.outcomes
+
+
+def test_an_internal_topic_can_be_created_when_every_disk_is_full() -> None:
+    image, records = cluster(3), []
+    for broker in image.brokers.values():
+        records.append(MetadataRecord(broker=broker.registration))
+        records[-1].broker.full_directory_ids.extend(broker.directory_ids)
+    image = apply(image, records, image.index + 1)[0]
+    decision = create_internal_topic(image, name=OFFSETS_TOPIC, chosen_id=b"o" * 16, defaults=TopicDefaults())
+    assert carry_out(image, decision).topic(OFFSETS_TOPIC).replication_factor == 3

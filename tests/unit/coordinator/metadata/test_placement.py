@@ -69,29 +69,25 @@ def test_leaders_and_replicas_are_spread_evenly(brokers: int, partitions: int, r
     assert all(len(set(each.replicas)) == replicas for each in placed)
 
 
-def greedily(racks: list[str], partitions: int, replicas: int) -> list[tuple[int, ...]]:
-    """The rule as it is told, looking at every broker every time."""
-    leads, holds = Counter[int](), Counter[int]()
-    placed = []
-    for _ in range(partitions):
-        chosen = [min(range(1, len(racks) + 1), key=lambda each: (leads[each], holds[each], each))]
-        while len(chosen) < replicas:
-            taken = {racks[each - 1] for each in chosen} - {""}
-            rest = [each for each in range(1, len(racks) + 1) if each not in chosen]
-            chosen.append(min(rest, key=lambda each: (racks[each - 1] in taken, holds[each], each)))
-        leads[chosen[0]] += 1
-        holds.update(chosen)
-        placed.append(tuple(chosen))
-    return placed
-
-
 @pytest.mark.parametrize("seed", range(8))
-def test_each_replica_goes_to_the_broker_with_the_least(seed: int) -> None:
+def test_each_leader_and_each_later_follower_goes_to_the_broker_with_the_least(seed: int) -> None:
+    """The rule as it is told, looking at every broker every time. Only the successor may be a busier one."""
     rng = random.Random(seed)
-    racks = rng.choices(["", "a", "b", "c"], k=rng.randint(4, 30))
-    placed = place(cluster(*racks), 60, 4)
-    assert [each.replicas[0] for each in placed] == [replicas[0] for replicas in greedily(racks, 60, 4)]
-    assert [set(each.replicas) for each in placed] == [set(each) for each in greedily(racks, 60, 4)]
+    racks = dict(enumerate(rng.choices(["", "a", "b", "c"], k=rng.randint(4, 30)), start=1))
+    leads, holds = Counter[int](), Counter[int]()
+
+    def completed(chosen: list[int]) -> set[int]:
+        while len(chosen) < 4:
+            taken = [racks[each] for each in chosen if racks[each]]
+            rest = [each for each in racks if each not in chosen]
+            chosen.append(min(rest, key=lambda each: (taken.count(racks[each]), holds[each], each)))
+        return set(chosen)
+
+    for (leader, *followers), _ in place(cluster(*racks.values()), 60, 4):
+        assert leader == min(racks, key=lambda each: (leads[each], holds[each], each))
+        assert {leader, *followers} in [completed([leader, each]) for each in followers]
+        leads[leader] += 1
+        holds.update([leader, *followers])
 
 
 def test_what_one_broker_leads_goes_to_many_when_it_dies() -> None:
@@ -131,9 +127,23 @@ def test_new_partitions_of_a_topic_continue_its_spread() -> None:
     assert Placement(image, topic.partitions).place(1).replicas == (3,)
 
 
-def test_a_fenced_broker_gets_nothing_while_enough_live() -> None:
-    placed = place(cluster("a", "b", "a", fenced=(2,)), 6, 2)
+@pytest.mark.parametrize("racks", [("", "", ""), ("a", "b", "b")])
+def test_a_fenced_broker_gets_nothing_while_live_ones_cover_the_racks(racks: tuple[str, ...]) -> None:
+    placed = place(cluster(*racks, fenced=(2,)), 6, 2)
     assert {member for each in placed for member in each.replicas} == {1, 3}
+
+
+def test_a_rack_that_is_down_gets_its_replica_but_never_the_lead() -> None:
+    for replicas, _ in place(cluster("a", "a", "b", "c", fenced=(4,)), 6, 3):
+        assert {3, 4} < set(replicas)
+        assert replicas[0] != 4
+
+
+@pytest.mark.parametrize(("fenced", "chosen"), [((5,), 5), ((4, 5), 2)])
+def test_a_replaced_replica_waits_for_its_rack_unless_its_copy_is_already_missing(fenced, chosen) -> None:
+    image = cluster("a", "a", "b", "c", "c", fenced=fenced)
+    found = Placement(image).extend([image.brokers[1], image.brokers[3]], 1, without=4)
+    assert found.replicas == (chosen,)
 
 
 def test_where_too_few_live_fenced_brokers_get_the_rest_evenly_and_never_the_lead() -> None:
