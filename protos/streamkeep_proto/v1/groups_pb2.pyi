@@ -845,6 +845,7 @@ class CommitOffsetsRequest(_message.Message):
     MEMBER_EPOCH_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    IS_FROM_CONSUMER_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     """As in JoinGroup. Committing to a group that does not exist creates it."""
     member_id: _builtins.str
@@ -853,6 +854,10 @@ class CommitOffsetsRequest(_message.Message):
     """With a member id: as in SessionCommit."""
     validate_only: _builtins.bool
     """Validate the request and report the outcome without changing anything."""
+    is_from_consumer: _builtins.bool
+    """The offsets are a consumer's progress, and not an operator's reset. A work queue refuses such a commit with
+    INCONSISTENT_GROUP_PROTOCOL.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicOffsets]:
         """Each partition may appear only once."""
@@ -865,10 +870,11 @@ class CommitOffsetsRequest(_message.Message):
         member_epoch: _builtins.int = ...,
         topics: _abc.Iterable[Global___TopicOffsets] | None = ...,
         validate_only: _builtins.bool = ...,
+        is_from_consumer: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "member_epoch", b"member_epoch", "member_id", b"member_id", "topics", b"topics", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "is_from_consumer", b"is_from_consumer", "member_epoch", b"member_epoch", "member_id", b"member_id", "topics", b"topics", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -9,8 +9,8 @@ them. Queues require feature level 8.
 1. The member sets JoinGroup.queue. The first join creates the queue.
 2. Once it has a member epoch, the member sends a QueueRequest with `held`, its capacity and all its unanswered
    settlements. It does so again on every new stream. The host releases leases that are missing from `held`.
-3. The host sends leases while the member holds fewer records than its capacity. A lease is stored before it is
-   sent, and lasts until the member settles the record or is removed from the group.
+3. The host sends leases while the member holds fewer records than its capacity, and is within its byte limit. A
+   lease is stored before it is sent, and lasts until the member settles the record or is removed from the group.
 4. The member numbers its settlements from 1. The host applies each once, in order, and answers with `settled`
    when it is stored. Offsets that the member does not hold are ignored.
 
@@ -79,21 +79,27 @@ class JoinQueue(_message.Message):
 
     DEFINITION_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
+    EARLIER_LETTERS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the topic, 16 bytes."""
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """Must equal the definition of an existing queue."""
 
+    @_builtins.property
+    def earlier_letters(self) -> Global___DeadLetterEnd:
+        """Used only if the request creates the queue: the dead letters that exist already, which the queue skips."""
+
     def __init__(
         self,
         *,
         definition: Global___QueueDefinition | None = ...,
         topic_id: _builtins.bytes = ...,
+        earlier_letters: Global___DeadLetterEnd | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "earlier_letters", b"earlier_letters"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "earlier_letters", b"earlier_letters", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -147,6 +153,7 @@ class Settlement(_message.Message):
     RELEASED_FIELD_NUMBER: _builtins.int
     RETRIED_FIELD_NUMBER: _builtins.int
     DELAYS_MS_FIELD_NUMBER: _builtins.int
+    RELEASE_DELAYS_MS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """Starts at 1 for each member id, and increases with every settlement."""
     @_builtins.property
@@ -159,7 +166,7 @@ class Settlement(_message.Message):
 
     @_builtins.property
     def released(self) -> Global___OffsetRanges:
-        """Records that were not processed. They are available again at once, and no failure is counted."""
+        """Records that were not processed. They are available again, and no failure is counted."""
 
     @_builtins.property
     def retried(self) -> Global___OffsetRanges:
@@ -168,6 +175,10 @@ class Settlement(_message.Message):
     @_builtins.property
     def delays_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """For each range of `retried`: the delay in ms, at most a year."""
+
+    @_builtins.property
+    def release_delays_ms(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Empty, or for each range of `released`: the delay in ms, at most a year. A host before 0.2.0 ignores it."""
 
     def __init__(
         self,
@@ -178,10 +189,11 @@ class Settlement(_message.Message):
         released: Global___OffsetRanges | None = ...,
         retried: Global___OffsetRanges | None = ...,
         delays_ms: _abc.Iterable[_builtins.int] | None = ...,
+        release_delays_ms: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "number", b"number", "released", b"released", "retried", b"retried"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledged", b"acknowledged", "dead", b"dead", "delays_ms", b"delays_ms", "number", b"number", "release_delays_ms", b"release_delays_ms", "released", b"released", "retried", b"retried"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -196,8 +208,19 @@ class QueueRequest(_message.Message):
     SETTLEMENTS_FIELD_NUMBER: _builtins.int
     HELD_FIELD_NUMBER: _builtins.int
     CAPACITY_FIELD_NUMBER: _builtins.int
+    BYTE_LIMIT_FIELD_NUMBER: _builtins.int
+    MAX_FAILURES_FIELD_NUMBER: _builtins.int
+    MAX_LOSSES_FIELD_NUMBER: _builtins.int
     capacity: _builtins.int
     """The total number of records that the member will hold, at most 20,000."""
+    byte_limit: _builtins.int
+    """The host sends leases while the sum of their `decoded_bytes` on this stream is below this; absent = no limit."""
+    max_failures: _builtins.int
+    """The failures after which the member writes a dead letter; 0 = 10. The host saves a record's last attempts for
+    members that have not tried it.
+    """
+    max_losses: _builtins.int
+    """Likewise for `Lease.crashes`; 0 = 5."""
     @_builtins.property
     def settlements(self) -> _containers.RepeatedCompositeFieldContainer[Global___Settlement]:
         """In order of their numbers."""
@@ -212,12 +235,17 @@ class QueueRequest(_message.Message):
         settlements: _abc.Iterable[Global___Settlement] | None = ...,
         held: Global___OffsetRanges | None = ...,
         capacity: _builtins.int = ...,
+        byte_limit: _builtins.int | None = ...,
+        max_failures: _builtins.int = ...,
+        max_losses: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["held", b"held"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "held", b"held"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacity", b"capacity", "held", b"held", "settlements", b"settlements"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit", "byte_limit", b"byte_limit", "capacity", b"capacity", "held", b"held", "max_failures", b"max_failures", "max_losses", b"max_losses", "settlements", b"settlements"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__byte_limit: _TypeAlias = _typing.Literal["byte_limit"]  # noqa: Y015
+    _WhichOneofArgType__byte_limit: _TypeAlias = _typing.Literal["_byte_limit", b"_byte_limit"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__byte_limit) -> _WhichOneofReturnType__byte_limit | None: ...
 
 Global___QueueRequest: _TypeAlias = QueueRequest  # noqa: Y015
 
@@ -259,12 +287,18 @@ class Lease(_message.Message):
     FAILURES_FIELD_NUMBER: _builtins.int
     LOSSES_FIELD_NUMBER: _builtins.int
     FRAME_FIELD_NUMBER: _builtins.int
+    CRASHES_FIELD_NUMBER: _builtins.int
+    DECODED_BYTES_FIELD_NUMBER: _builtins.int
     failures: _builtins.int
     """How often the records were settled as `retried`."""
     losses: _builtins.int
     """How often a member was removed while it held the records."""
     frame: _builtins.bytes
     """A serialized LogSegment with one batch. It contains the leased records, and may contain others."""
+    crashes: _builtins.int
+    """How many of the losses happened while the member held nothing else. If absent, all of them may have."""
+    decoded_bytes: _builtins.int
+    """An estimate of the size of the leased records once they are decompressed."""
     @_builtins.property
     def ranges(self) -> Global___OffsetRanges:
         """The leased offsets, ascending, all in one partition."""
@@ -276,12 +310,16 @@ class Lease(_message.Message):
         failures: _builtins.int = ...,
         losses: _builtins.int = ...,
         frame: _builtins.bytes = ...,
+        crashes: _builtins.int | None = ...,
+        decoded_bytes: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["ranges", b"ranges"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_crashes", b"_crashes", "crashes", b"crashes", "ranges", b"ranges"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["failures", b"failures", "frame", b"frame", "losses", b"losses", "ranges", b"ranges"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_crashes", b"_crashes", "crashes", b"crashes", "decoded_bytes", b"decoded_bytes", "failures", b"failures", "frame", b"frame", "losses", b"losses", "ranges", b"ranges"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__crashes: _TypeAlias = _typing.Literal["crashes"]  # noqa: Y015
+    _WhichOneofArgType__crashes: _TypeAlias = _typing.Literal["_crashes", b"_crashes"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__crashes) -> _WhichOneofReturnType__crashes | None: ...
 
 Global___Lease: _TypeAlias = Lease  # noqa: Y015
 
@@ -299,6 +337,7 @@ class AlterQueueRequest(_message.Message):
     PAUSED_FIELD_NUMBER: _builtins.int
     REDRIVE_FIELD_NUMBER: _builtins.int
     DISCARD_FIELD_NUMBER: _builtins.int
+    RESTORE_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     paused: _builtins.bool
@@ -315,6 +354,10 @@ class AlterQueueRequest(_message.Message):
     def discard(self) -> Global___DeadLetterEnd:
         """Skips these dead letters. Fails with GROUP_NOT_EMPTY while an earlier redrive is unfinished."""
 
+    @_builtins.property
+    def restore(self) -> Global___RestoreQueue:
+        """Replaces the queue's state with one from another cluster. Requires feature level 11."""
+
     def __init__(
         self,
         *,
@@ -323,12 +366,13 @@ class AlterQueueRequest(_message.Message):
         paused: _builtins.bool = ...,
         redrive: Global___DeadLetterEnd | None = ...,
         discard: Global___DeadLetterEnd | None = ...,
+        restore: Global___RestoreQueue | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "redrive", b"redrive"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "redrive", b"redrive"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["change", b"change", "create", b"create", "discard", b"discard", "paused", b"paused", "queue", b"queue", "redrive", b"redrive", "restore", b"restore"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["create", "paused", "redrive", "discard", "restore"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
@@ -365,6 +409,50 @@ class CreateQueue(_message.Message):
 Global___CreateQueue: _TypeAlias = CreateQueue  # noqa: Y015
 
 @_typing.final
+class RestoreQueue(_message.Message):
+    """The state of a queue in the cluster whose topics this one mirrors. The queue is created if it does not exist. The
+    request fails with GROUP_NOT_EMPTY if it has members.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUEUE_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    DEAD_LETTERS_ID_FIELD_NUMBER: _builtins.int
+    MIRROR_VERSION_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    dead_letters_id: _builtins.bytes
+    """The id of the dead-letter topic in this cluster. If empty, the queue keeps its own state of that topic."""
+    mirror_version: _builtins.int
+    """As in TopicOffsets, for the queue's topic."""
+    validate_only: _builtins.bool
+    """Validate the request and report the outcome without changing anything."""
+    @_builtins.property
+    def queue(self) -> Global___JoinQueue:
+        """Its definition, and the id of its topic in this cluster."""
+
+    @_builtins.property
+    def state(self) -> Global___QueueChange:
+        """A snapshot without holders. Its topic ids are ignored."""
+
+    def __init__(
+        self,
+        *,
+        queue: Global___JoinQueue | None = ...,
+        state: Global___QueueChange | None = ...,
+        dead_letters_id: _builtins.bytes = ...,
+        mirror_version: _builtins.int = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["queue", b"queue", "state", b"state"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters_id", b"dead_letters_id", "mirror_version", b"mirror_version", "queue", b"queue", "state", b"state", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RestoreQueue: _TypeAlias = RestoreQueue  # noqa: Y015
+
+@_typing.final
 class DeadLetterEnd(_message.Message):
     """Selects the dead letters before an offset that are neither redriven nor discarded yet."""
 
@@ -398,8 +486,11 @@ class AlterQueueResponse(_message.Message):
 
     ERROR_FIELD_NUMBER: _builtins.int
     DEAD_LETTERS_FIELD_NUMBER: _builtins.int
+    IS_KEPT_FIELD_NUMBER: _builtins.int
     dead_letters: _builtins.int
     """The number of dead letters that were redriven or discarded."""
+    is_kept: _builtins.bool
+    """A restore changed nothing, because workers have finished jobs in this cluster since the topic became a mirror."""
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """Absent on success."""
@@ -409,10 +500,11 @@ class AlterQueueResponse(_message.Message):
         *,
         error: _errors_pb2.Error | None = ...,
         dead_letters: _builtins.int = ...,
+        is_kept: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "error", b"error"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letters", b"dead_letters", "error", b"error", "is_kept", b"is_kept"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -494,6 +586,10 @@ class QueueInfo(_message.Message):
     BLOCKING_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
     NEXT_DUE_MS_FIELD_NUMBER: _builtins.int
+    ACKNOWLEDGED_FIELD_NUMBER: _builtins.int
+    DISCARDED_FIELD_NUMBER: _builtins.int
+    UNDECIDED_FIELD_NUMBER: _builtins.int
+    IS_INCOMPLETE_FIELD_NUMBER: _builtins.int
     queue: _builtins.str
     """The name of the queue's group."""
     is_paused: _builtins.bool
@@ -511,7 +607,7 @@ class QueueInfo(_message.Message):
     expired: _builtins.int
     """The number of offsets that were deleted from the topic before they were finished."""
     superseded: _builtins.int
-    """The number of unfinished records that compaction removed."""
+    """The number of offsets that compaction removed before they were finished."""
     is_at_limit: _builtins.bool
     """The queue has too many unfinished records, and reads no new ones until some finish."""
     redrive_offset: _builtins.int
@@ -520,6 +616,16 @@ class QueueInfo(_message.Message):
     """The age of the oldest lease, in ms; 0 = nothing is leased."""
     next_due_ms: _builtins.int
     """The earliest due time of a waiting record, in ms since 1970-01-01 UTC; 0 = none is waiting for its time."""
+    acknowledged: _builtins.int
+    """The number of records that were acknowledged. It is absent below feature level 11, and counts from when the
+    cluster reached that level.
+    """
+    discarded: _builtins.int
+    """The number of dead letters that were discarded, likewise."""
+    undecided: _builtins.int
+    """The part of the backlog that cannot be read until an open transaction ends."""
+    is_incomplete: _builtins.bool
+    """The host has not heard from some partition's leader yet, so `backlog` and `dead` may be too low."""
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """As it was created."""
@@ -538,7 +644,7 @@ class QueueInfo(_message.Message):
 
     @_builtins.property
     def problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Why the host cannot read some partitions, at most five messages."""
+        """Why jobs cannot be delivered, or will be lost; at most five messages."""
 
     def __init__(
         self,
@@ -561,12 +667,23 @@ class QueueInfo(_message.Message):
         blocking: _abc.Iterable[Global___UnfinishedRecord] | None = ...,
         problems: _abc.Iterable[_builtins.str] | None = ...,
         next_due_ms: _builtins.int = ...,
+        acknowledged: _builtins.int | None = ...,
+        discarded: _builtins.int | None = ...,
+        undecided: _builtins.int = ...,
+        is_incomplete: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["definition", b"definition", "oldest", b"oldest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "definition", b"definition", "discarded", b"discarded", "oldest", b"oldest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "definition", b"definition", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged", "_discarded", b"_discarded", "acknowledged", b"acknowledged", "backlog", b"backlog", "blocked", b"blocked", "blocking", b"blocking", "dead", b"dead", "definition", b"definition", "discarded", b"discarded", "expired", b"expired", "is_at_limit", b"is_at_limit", "is_incomplete", b"is_incomplete", "is_paused", b"is_paused", "leased", b"leased", "members", b"members", "next_due_ms", b"next_due_ms", "oldest", b"oldest", "oldest_lease_ms", b"oldest_lease_ms", "problems", b"problems", "queue", b"queue", "redrive_offset", b"redrive_offset", "superseded", b"superseded", "undecided", b"undecided", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__acknowledged: _TypeAlias = _typing.Literal["acknowledged"]  # noqa: Y015
+    _WhichOneofArgType__acknowledged: _TypeAlias = _typing.Literal["_acknowledged", b"_acknowledged"]  # noqa: Y015
+    _WhichOneofReturnType__discarded: _TypeAlias = _typing.Literal["discarded"]  # noqa: Y015
+    _WhichOneofArgType__discarded: _TypeAlias = _typing.Literal["_discarded", b"_discarded"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__acknowledged) -> _WhichOneofReturnType__acknowledged | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__discarded) -> _WhichOneofReturnType__discarded | None: ...
 
 Global___QueueInfo: _TypeAlias = QueueInfo  # noqa: Y015
 
@@ -679,6 +796,13 @@ class QueueChange(_message.Message):
     LOSSES_FIELD_NUMBER: _builtins.int
     TIME_DELTAS_FIELD_NUMBER: _builtins.int
     KEYS_FIELD_NUMBER: _builtins.int
+    CRASHES_FIELD_NUMBER: _builtins.int
+    SUSPICIONS_FIELD_NUMBER: _builtins.int
+    TRIED_FIELD_NUMBER: _builtins.int
+    ACKNOWLEDGED_FIELD_NUMBER: _builtins.int
+    DISCARDED_FIELD_NUMBER: _builtins.int
+    BLOCKED_FIELD_NUMBER: _builtins.int
+    WORKED_IN_MIRROR_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the topic to which the offsets refer; empty while the topic does not exist."""
     dead_letters_id: _builtins.bytes
@@ -691,6 +815,14 @@ class QueueChange(_message.Message):
     """As in QueueInfo."""
     superseded: _builtins.int
     """As in QueueInfo."""
+    acknowledged: _builtins.int
+    """As in QueueInfo."""
+    discarded: _builtins.int
+    """As in QueueInfo."""
+    blocked: _builtins.int
+    """The number of records that wait for an earlier record with the same key; absent = unknown."""
+    worked_in_mirror: _builtins.int
+    """1 plus the topic's mirror generation when workers last finished records while it was a mirror; 0 = never."""
     @_builtins.property
     def cursors(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueCursor]:
         """The cursors that have changed."""
@@ -733,6 +865,20 @@ class QueueChange(_message.Message):
     def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """1 plus the CRC-32C of its key if the record is ordered by key, otherwise 0."""
 
+    @_builtins.property
+    def crashes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """This field and the following ones require feature level 11. The three columns are either all empty or all
+        complete. For each row: as in Lease.
+        """
+
+    @_builtins.property
+    def suspicions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """How often it was lost since a member last reported an outcome for it. From 2 on, it is leased alone."""
+
+    @_builtins.property
+    def tried(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The holders on which it failed or was lost. Each sets the bit of its number modulo 32."""
+
     def __init__(
         self,
         *,
@@ -752,12 +898,21 @@ class QueueChange(_message.Message):
         losses: _abc.Iterable[_builtins.int] | None = ...,
         time_deltas: _abc.Iterable[_builtins.int] | None = ...,
         keys: _abc.Iterable[_builtins.int] | None = ...,
+        crashes: _abc.Iterable[_builtins.int] | None = ...,
+        suspicions: _abc.Iterable[_builtins.int] | None = ...,
+        tried: _abc.Iterable[_builtins.int] | None = ...,
+        acknowledged: _builtins.int = ...,
+        discarded: _builtins.int = ...,
+        blocked: _builtins.int | None = ...,
+        worked_in_mirror: _builtins.int = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "blocked", b"blocked"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "losses", b"losses", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "time_deltas", b"time_deltas", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "acknowledged", b"acknowledged", "blocked", b"blocked", "crashes", b"crashes", "cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "discarded", b"discarded", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "losses", b"losses", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "suspicions", b"suspicions", "time_deltas", b"time_deltas", "topic_id", b"topic_id", "tried", b"tried", "worked_in_mirror", b"worked_in_mirror"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__blocked: _TypeAlias = _typing.Literal["blocked"]  # noqa: Y015
+    _WhichOneofArgType__blocked: _TypeAlias = _typing.Literal["_blocked", b"_blocked"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__blocked) -> _WhichOneofReturnType__blocked | None: ...
 
 Global___QueueChange: _TypeAlias = QueueChange  # noqa: Y015
 

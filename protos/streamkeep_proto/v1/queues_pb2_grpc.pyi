@@ -9,8 +9,8 @@ them. Queues require feature level 8.
 1. The member sets JoinGroup.queue. The first join creates the queue.
 2. Once it has a member epoch, the member sends a QueueRequest with `held`, its capacity and all its unanswered
    settlements. It does so again on every new stream. The host releases leases that are missing from `held`.
-3. The host sends leases while the member holds fewer records than its capacity. A lease is stored before it is
-   sent, and lasts until the member settles the record or is removed from the group.
+3. The host sends leases while the member holds fewer records than its capacity, and is within its byte limit. A
+   lease is stored before it is sent, and lasts until the member settles the record or is removed from the group.
 4. The member numbers its settlements from 1. The host applies each once, in order, and answers with `settled`
    when it is stored. Offsets that the member does not hold are ignored.
 
@@ -50,7 +50,7 @@ class QueueServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> QueueServiceAsyncStub: ...
     AlterQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.AlterQueueRequest, _queues_pb2.AlterQueueResponse]
-    """Creates, pauses or resumes a queue, or redrives or discards its dead letters."""
+    """Creates, restores, pauses or resumes a queue, or redrives or discards its dead letters."""
     DescribeQueue: _grpc.UnaryUnaryMultiCallable[_queues_pb2.DescribeQueueRequest, _queues_pb2.DescribeQueueResponse]
     """Returns the counts and members of a queue, and what holds it up."""
 
@@ -60,7 +60,7 @@ class QueueServiceAsyncStub(QueueServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     AlterQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.AlterQueueRequest, _queues_pb2.AlterQueueResponse]  # type: ignore[assignment]
-    """Creates, pauses or resumes a queue, or redrives or discards its dead letters."""
+    """Creates, restores, pauses or resumes a queue, or redrives or discards its dead letters."""
     DescribeQueue: _aio.UnaryUnaryMultiCallable[_queues_pb2.DescribeQueueRequest, _queues_pb2.DescribeQueueResponse]  # type: ignore[assignment]
     """Returns the counts and members of a queue, and what holds it up."""
 
@@ -73,7 +73,7 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _queues_pb2.AlterQueueRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_queues_pb2.AlterQueueResponse, _abc.Awaitable[_queues_pb2.AlterQueueResponse]]:
-        """Creates, pauses or resumes a queue, or redrives or discards its dead letters."""
+        """Creates, restores, pauses or resumes a queue, or redrives or discards its dead letters."""
 
     @_abc_1.abstractmethod
     def DescribeQueue(
