@@ -44,6 +44,7 @@ EDGES = (
     "client/streamkeep/connect/connectors/",
     "client/streamkeep/connect/workers/child.py",
     "client/streamkeep/mirror/kafka/",
+    "client/streamkeep/queues/processes/",
     "client/streamkeep/queues/threads.py",
     "client/streamkeep/serializers/registry/",
     "client/streamkeep/tables/sending.py",

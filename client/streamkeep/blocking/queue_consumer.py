@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import inspect
 import random
-import signal
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Literal, Self
+from typing import Generic, Literal, Self
 
 from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.handle import Handle
@@ -19,6 +17,7 @@ from streamkeep.queues.consumer import QueueConsumer as AsyncioQueueConsumer
 from streamkeep.queues.jobs import BaseJob, BaseJobs, Reject, Retry, Verdict
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
+from streamkeep.stop_signals import handling_stop_signals
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -159,22 +158,10 @@ class QueueConsumer(Handle, Generic[K, V]):
 @contextmanager
 def _stopping_on_signals(stop: Callable[[], None]) -> Iterator[None]:
     """Make the first SIGTERM or SIGINT call `stop`, if they have Python's default handlers."""
-    defaults: dict[int, Any] = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.default_int_handler}
-    is_main = threading.current_thread() is threading.main_thread()
-    replaced = [number for number in defaults if is_main and signal.getsignal(number) == defaults[number]]
 
-    def restore() -> None:
-        while replaced:
-            number = replaced.pop()
-            signal.signal(number, defaults[number])
-
-    def on_signal(_number: int, _frame: object) -> None:
+    def on_signal() -> None:
         restore()
         stop()
 
-    for number in list(replaced):
-        signal.signal(number, on_signal)
-    try:
+    with handling_stop_signals(on_signal) as restore:
         yield
-    finally:
-        restore()

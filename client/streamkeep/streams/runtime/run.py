@@ -5,13 +5,12 @@ consumer group after each recoverable error.
 from __future__ import annotations
 
 import asyncio
-import signal
-import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from threading import Event
 
 from streamkeep.client import Client
+from streamkeep.stop_signals import handling_stop_signals
 from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.metrics import Metrics
@@ -151,14 +150,10 @@ def _stopping_on_signals(stopping: Event) -> Iterator[None]:
     """Install handlers so that the first Ctrl-C or SIGTERM stops the run cleanly and the second interrupts
     it. Handlers that the program has installed are left in place."""
 
-    def on_signal(*_: object) -> None:
+    def on_signal() -> None:
         if stopping.is_set():
             raise KeyboardInterrupt
         stopping.set()
 
-    with ExitStack() as handlers:
-        if threading.current_thread() is threading.main_thread():
-            for number in (signal.SIGINT, signal.SIGTERM):
-                if signal.getsignal(number) in (signal.SIG_DFL, signal.default_int_handler):
-                    handlers.callback(signal.signal, number, signal.signal(number, on_signal))
+    with handling_stop_signals(on_signal):
         yield

@@ -1,0 +1,67 @@
+"""Handles SIGTERM and Ctrl-C for the length of a run, in such a way that forked children do not inherit it.
+
+A child that ignored SIGTERM would survive `multiprocessing.Pool.terminate`, which then waits for it forever.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+_DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
+
+_replaced: dict[int, Any] = {}
+"""The default handler of each signal that this module is handling."""
+_forking = threading.local()
+
+
+@contextmanager
+def handling_stop_signals(on_signal: Callable[[], None]) -> Iterator[Callable[[], None]]:
+    """Make SIGTERM and SIGINT call `on_signal` during the block. Yields a function that ends this early.
+
+    It does nothing outside the main thread, and leaves the program's own handlers in place.
+    """
+    is_main = threading.current_thread() is threading.main_thread()
+    numbers = [
+        each for each in (signal.SIGINT, signal.SIGTERM) if is_main and signal.getsignal(each) in _DEFAULTS
+    ]
+
+    def restore() -> None:
+        while numbers:
+            _restore(numbers.pop())
+
+    try:
+        for number in list(numbers):
+            _replaced[number] = signal.getsignal(number)
+            signal.signal(number, lambda *_: on_signal())
+        yield restore
+    finally:
+        restore()
+
+
+def _restore(number: int) -> None:
+    if (default := _replaced.get(number)) is not None:
+        signal.signal(number, default)
+        _replaced.pop(number, None)
+
+
+def _before_fork() -> None:
+    # Python discards the signals that a child catches before its fork hooks have run, so they must wait.
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced))
+
+
+def _after_fork() -> None:
+    signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
+
+
+def _in_child() -> None:
+    for number in list(_replaced):
+        _restore(number)
+    _after_fork()
+
+
+os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_in_child)
