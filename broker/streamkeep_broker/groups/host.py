@@ -58,6 +58,7 @@ class GroupShard:
         member_id: str = "",
         member_epoch: int = 0,
         kafka_sender: Identity | None = None,
+        is_from_consumer: bool = False,
         validate_only: bool = False,
     ) -> list[CommitFailure]:
         """Commit the valid offsets in `topics` for the group `name`, and return the failures of the others.
@@ -66,8 +67,11 @@ class GroupShard:
         client may not commit for the group at all.
 
         For a commit over the Kafka protocol, pass `kafka_sender` instead of `member_id` and `member_epoch`.
+        A work queue accepts neither those nor a commit that `is_from_consumer`. Any other commit resets it.
         """
         group = self.store.existing_or_empty(name)
+        if is_from_consumer or kafka_sender is not None:
+            self.queues.refuse_commit(name)
         if kafka_sender is not None and kafka_sender.claims_membership:
             member, member_epoch = self.check_kafka_committer(name, kafka_sender), kafka_sender.generation
         else:

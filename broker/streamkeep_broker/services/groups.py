@@ -101,6 +101,7 @@ class GroupsService:
                     request.topics,
                     member_id=request.member_id,
                     member_epoch=request.member_epoch,
+                    is_from_consumer=request.is_from_consumer,
                     validate_only=request.validate_only,
                 )
         except StreamkeepError as error:

@@ -120,14 +120,18 @@ async def commit_offsets(
     topic_ids: TopicIds,
     *,
     timeout_s: float,
+    is_from_consumer: bool = False,
     validate_only: bool = False,
 ) -> dict[TopicPartition, StreamkeepError]:
     """Commit offsets for a group without members, and return the error for each partition that failed. Raises
-    if the whole request fails."""
+    if the whole request fails, as one that `is_from_consumer` does for a work queue."""
 
     async def ask(address: str, groups: Sequence[str], call_s: float) -> Sequence[CommitOffsetsResponse]:
         request = CommitOffsetsRequest(
-            group=groups[0], topics=topic_offsets(offsets, topic_ids), validate_only=validate_only
+            group=groups[0],
+            topics=topic_offsets(offsets, topic_ids),
+            is_from_consumer=is_from_consumer,
+            validate_only=validate_only,
         )
         return [await client.call_broker(address, COMMIT_OFFSETS, request, timeout_s=call_s)]
 

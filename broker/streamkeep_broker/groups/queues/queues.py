@@ -208,6 +208,14 @@ class Queues:
         queue.flush()
         return count
 
+    def refuse_commit(self, name: str) -> None:
+        """Raise if the group is a queue, because a consumer's offsets would finish jobs that never ran."""
+        if name in self._hosted:
+            raise InconsistentGroupProtocolError(
+                f"{name} is a queue, which has no offsets to commit",
+                advice="Give the consumer another group. `streamctl group reset` moves a queue.",
+            )
+
     def reset(self, name: str, changes: Sequence[Change]) -> None:
         """If the group is a queue, move its read positions to the offsets that an operator is committing."""
         if (queue := self._hosted.get(name)) is None:
@@ -225,10 +233,8 @@ class Queues:
 
         The member must hold their leases, and no other open transaction may be acknowledging them.
         """
-        if request.topics and request.group in self._hosted:
-            raise InconsistentGroupProtocolError(
-                f"{request.group} is a queue, which has no offsets to commit"
-            )
+        if request.topics:
+            self.refuse_commit(request.group)
         if not request.HasField("jobs"):
             return
         queue, member_id = self.find(request.group), request.member_id

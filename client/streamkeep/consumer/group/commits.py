@@ -107,7 +107,14 @@ class ManualCommits:
                 **await self._topic_ids(each for each in offsets if each not in read_ids),
             }
             on_committed(
-                await commit_offsets(self._client, self._group, offsets, topic_ids, timeout_s=self._timeout_s)
+                await commit_offsets(
+                    self._client,
+                    self._group,
+                    offsets,
+                    topic_ids,
+                    timeout_s=self._timeout_s,
+                    is_from_consumer=True,
+                )
             )
         except StreamkeepError as error:
             on_committed(error)
