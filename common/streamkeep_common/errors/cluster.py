@@ -34,6 +34,14 @@ class ClusterMismatchError(StreamkeepError):
     )
 
 
+class MetadataRolledBackError(StreamkeepError):
+    code = errors_pb2.METADATA_ROLLED_BACK
+    advice = (
+        "Start the coordinators with their latest data or, if that is lost, stop them all and run `streamctl "
+        "coordinator recover --force-new-cluster --data-dir DIR` on one of them."
+    )
+
+
 class UnsupportedFeatureError(StreamkeepError):
     code = errors_pb2.UNSUPPORTED_FEATURE
     advice = (

@@ -70,7 +70,8 @@ BROKER_SETTINGS = SettingsTable(
             "min_free_bytes",
             size(0, 2**53, special=((-1, "the smaller of 1 GiB and 5 % of the file system"),)),
             "-1",
-            "A log directory with less free space than this rejects writes until twice this amount is free.",
+            "A log directory with less free space than this rejects producers until twice this amount is "
+            "free. Groups, queues and the ends of transactions go on, and use this reserve.",
         ),
         (
             "disk_stall_ms",
@@ -129,6 +130,14 @@ BROKER_SETTINGS = SettingsTable(
             str(_DAY_MS),
             "A partition discards a producer's state after this long without a write from that producer. "
             "Default 1 day.",
+        ),
+        (
+            "max_producer_ids",
+            Integer(100, 100_000_000),
+            "100000",
+            "The maximum number of producers that the broker remembers, counted once for each partition, "
+            "at up to 1 KiB each. One partition may have a tenth of them. Those that wrote least recently "
+            "are forgotten first.",
         ),
         (
             "group_session_timeout_ms",
@@ -206,7 +215,8 @@ BROKER_SETTINGS = SettingsTable(
             "stop_timeout_ms",
             duration(0, 10 * _MINUTE_MS),
             "1000",
-            "How long a broker that is shutting down waits for requests to finish before it cancels them.",
+            "How long a broker that is shutting down waits for requests to finish before it cancels them. "
+            "It then flushes and closes its logs, for as long as that makes progress.",
         ),
         (
             "stop_catch_up_ms",
@@ -268,6 +278,7 @@ class BrokerSettings(AuthorizationSettings):
     scrub_rate_bytes: int
     checkpoint_ms: int
     producer_expiration_ms: int
+    max_producer_ids: int
     group_session_timeout_ms: int
     group_grace_ms: int
     offset_retention_ms: int

@@ -391,6 +391,7 @@ class WatchRequest(_message.Message):
     AFTER_INDEX_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
+    SEEN_FIELD_NUMBER: _builtins.int
     after_index: _builtins.int
     """Last index the watcher has applied; 0 = none."""
     cluster_id: _builtins.str
@@ -399,16 +400,23 @@ class WatchRequest(_message.Message):
     """The cluster epoch of the watcher's image; 0 = unknown. A forced recovery may discard entries of the older
     epoch. The watch then restarts from a snapshot, even one with a lower index.
     """
+    @_builtins.property
+    def seen(self) -> _metadata_pb2.MetadataPosition:
+        """The position of the watcher's image; absent = unchecked. If the log has another entry there, the watch ends
+        with METADATA_ROLLED_BACK.
+        """
+
     def __init__(
         self,
         *,
         after_index: _builtins.int = ...,
         cluster_id: _builtins.str = ...,
         cluster_epoch: _builtins.int = ...,
+        seen: _metadata_pb2.MetadataPosition | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_index", b"after_index", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after_index", b"after_index", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "seen", b"seen"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2191,6 +2199,7 @@ class RegisterBroker(_message.Message):
     CLEAN_START_FIELD_NUMBER: _builtins.int
     CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
     LISTENERS_FIELD_NUMBER: _builtins.int
+    SEEN_FIELD_NUMBER: _builtins.int
     broker_id: _builtins.int
     """The broker id, at least 1."""
     incarnation_id: _builtins.bytes
@@ -2221,6 +2230,12 @@ class RegisterBroker(_message.Message):
     def listeners(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.ListenerAddress]:
         """The broker's addresses on listeners other than `address`."""
 
+    @_builtins.property
+    def seen(self) -> _metadata_pb2.MetadataPosition:
+        """The latest metadata that the broker has seen, in this run or an earlier one. A coordinator whose log lacks it
+        answers METADATA_ROLLED_BACK.
+        """
+
     def __init__(
         self,
         *,
@@ -2236,10 +2251,11 @@ class RegisterBroker(_message.Message):
         clean_start: _builtins.bool = ...,
         cluster_epoch: _builtins.int = ...,
         listeners: _abc.Iterable[_metadata_pb2.ListenerAddress] | None = ...,
+        seen: _metadata_pb2.MetadataPosition | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "boot_id", b"boot_id", "broker_id", b"broker_id", "clean_start", b"clean_start", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "directory_ids", b"directory_ids", "incarnation_id", b"incarnation_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "rack", b"rack"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "boot_id", b"boot_id", "broker_id", b"broker_id", "clean_start", b"clean_start", "cluster_epoch", b"cluster_epoch", "cluster_id", b"cluster_id", "directory_ids", b"directory_ids", "incarnation_id", b"incarnation_id", "listeners", b"listeners", "max_feature_level", b"max_feature_level", "min_feature_level", b"min_feature_level", "rack", b"rack", "seen", b"seen"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -220,6 +220,8 @@ class _ErrorCodeEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorCode.V
     """The coordinator belongs to no cluster yet."""
     BROKER_NOT_EMPTY: _ErrorCode.ValueType  # 111
     """The broker cannot be removed: it is alive, or still has replicas."""
+    METADATA_ROLLED_BACK: _ErrorCode.ValueType  # 112
+    """The coordinators' log lacks entries that a broker has seen: it was restored from an older copy."""
     AUTHENTICATION_FAILED: _ErrorCode.ValueType  # 120
     """--- security ---
     The credentials are missing, wrong or expired, or TLS could not be established.
@@ -433,6 +435,8 @@ NOT_INITIALIZED: ErrorCode.ValueType  # 110
 """The coordinator belongs to no cluster yet."""
 BROKER_NOT_EMPTY: ErrorCode.ValueType  # 111
 """The broker cannot be removed: it is alive, or still has replicas."""
+METADATA_ROLLED_BACK: ErrorCode.ValueType  # 112
+"""The coordinators' log lacks entries that a broker has seen: it was restored from an older copy."""
 AUTHENTICATION_FAILED: ErrorCode.ValueType  # 120
 """--- security ---
 The credentials are missing, wrong or expired, or TLS could not be established.

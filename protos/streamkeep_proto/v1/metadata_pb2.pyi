@@ -98,7 +98,7 @@ class MetadataEntry(_message.Message):
     term: _builtins.int
     """Term of the coordinator that proposed it, first is 1."""
     time_ms: _builtins.int
-    """When the entry was proposed, in ms since 1970-01-01 UTC. Informational only."""
+    """When the entry was proposed, in ms since 1970-01-01 UTC. It decides nothing but a term's identity (TermStart)."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]:
         """What it changes, in order."""
@@ -128,6 +128,7 @@ class MetadataSnapshot(_message.Message):
     INDEX_FIELD_NUMBER: _builtins.int
     TERM_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
+    TERMS_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     """Index of the last entry it contains."""
     term: _builtins.int
@@ -136,20 +137,99 @@ class MetadataSnapshot(_message.Message):
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___MetadataRecord]:
         """In the order in which they must be applied to an empty image."""
 
+    @_builtins.property
+    def terms(self) -> _containers.RepeatedCompositeFieldContainer[Global___TermStart]:
+        """The latest terms of the log, oldest first; only in a snapshot's first part. A reader may ignore them."""
+
     def __init__(
         self,
         *,
         index: _builtins.int = ...,
         term: _builtins.int = ...,
         records: _abc.Iterable[Global___MetadataRecord] | None = ...,
+        terms: _abc.Iterable[Global___TermStart] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index", "records", b"records", "term", b"term"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["index", b"index", "records", b"records", "term", b"term", "terms", b"terms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MetadataSnapshot: _TypeAlias = MetadataSnapshot  # noqa: Y015
+
+@_typing.final
+class TermStart(_message.Message):
+    """The first entry of a term. A quorum that was restored from a backup uses term numbers and indexes a second time,
+    but at other times, so these entries tell two histories of one cluster apart.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TERM_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
+    NEXT_PRODUCER_ID_FIELD_NUMBER: _builtins.int
+    term: _builtins.int
+    """The term, first is 1."""
+    index: _builtins.int
+    """The index of its first entry or, if time_ms is 0, of its earliest known entry."""
+    time_ms: _builtins.int
+    """The time_ms of its first entry; 0 = unknown."""
+    cluster_epoch: _builtins.int
+    """The cluster epoch after that entry."""
+    next_producer_id: _builtins.int
+    """The first unallocated producer id after that entry."""
+    def __init__(
+        self,
+        *,
+        term: _builtins.int = ...,
+        index: _builtins.int = ...,
+        time_ms: _builtins.int = ...,
+        cluster_epoch: _builtins.int = ...,
+        next_producer_id: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_epoch", b"cluster_epoch", "index", b"index", "next_producer_id", b"next_producer_id", "term", b"term", "time_ms", b"time_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TermStart: _TypeAlias = TermStart  # noqa: Y015
+
+@_typing.final
+class MetadataPosition(_message.Message):
+    """How far a broker has seen the metadata log."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
+    INDEX_FIELD_NUMBER: _builtins.int
+    TERM_FIELD_NUMBER: _builtins.int
+    TERM_TIME_MS_FIELD_NUMBER: _builtins.int
+    cluster_epoch: _builtins.int
+    """The cluster epoch at that point; 0 = the broker has seen nothing."""
+    index: _builtins.int
+    """The index of the last entry."""
+    term: _builtins.int
+    """The term of that entry."""
+    term_time_ms: _builtins.int
+    """The time_ms of the first entry of that term; 0 = unknown."""
+    def __init__(
+        self,
+        *,
+        cluster_epoch: _builtins.int = ...,
+        index: _builtins.int = ...,
+        term: _builtins.int = ...,
+        term_time_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_epoch", b"cluster_epoch", "index", b"index", "term", b"term", "term_time_ms", b"term_time_ms"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MetadataPosition: _TypeAlias = MetadataPosition  # noqa: Y015
 
 @_typing.final
 class MetadataRecord(_message.Message):
@@ -879,8 +959,8 @@ Global___ProducerIdsRecord: _TypeAlias = ProducerIdsRecord  # noqa: Y015
 @_typing.final
 class QuorumRecord(_message.Message):
     """Replaces the quorum's membership. The new quorum differs from the previous one by at most one voter. The entry
-    that holds this record may otherwise hold only a no-op or the records that create the cluster. From feature level
-    2 on.
+    that holds this record may otherwise hold only a no-op, the records that create the cluster, or the producer ids
+    that a forced recovery skips. From feature level 2 on.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
