@@ -17,7 +17,7 @@ from streamctl.watch import WatchedCommand, query_and_show, watch_option
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamctl.reports.health import Problem
+    from streamctl.reports.problems import Problem
     from streamkeep_proto.v1.coordinator_pb2 import (
         DescribeClusterResponse,
         DescribeFeaturesResponse,
@@ -182,28 +182,35 @@ def _upgraded(answer: UpgradeFeaturesResponse, *, is_dry: bool) -> str:
 
 
 @cluster.command(cls=WatchedCommand)
-@click.option("--wait", is_flag=True, help="Wait until the cluster is healthy, for at most --timeout (30 s).")
+@click.option(
+    "--wait", is_flag=True, help="Wait until the cluster has recovered, for at most --timeout (30 s)."
+)
 @watch_option
 @cluster_options
 @pass_invocation
 def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> None:
     """Report the cluster's problems. Exits with 0 if it is healthy, 10 if not, and 4 if it is unreachable.
 
-    It checks the quorum, coordinators, brokers, log directories, partition leaders and in-sync replicas. It
-    also reports consumer groups that are over a minute behind and whose lag is growing.
+    It checks the quorum, coordinators, brokers, log directories, partition leaders, in-sync replicas, and
+    consumer groups that are over a minute behind and whose lag is growing.
+
+    It also reports what stays until somebody acts: stuck groups, failed connectors, mirror links that do not
+    copy, dead letters, topics that a transaction has blocked for 10 s, and rack violations. --wait lists
+    these, but neither waits nor fails for them. An uneven cluster is listed, and counts as healthy.
 
     \b
     streamctl cluster health || send-alert
     streamctl cluster health --wait --timeout 120    after a restart
     """
     from streamctl.reports.health import check_health
+    from streamctl.reports.problems import faults, passing
 
     if wait and watch_s is not None:
         raise click.UsageError("--wait and --watch cannot be used together")
     if wait:
         found = _until_healthy(invocation)
         _show_health(invocation, found)
-        _fail_if_unhealthy(found)
+        _fail_if_unhealthy(passing(found))
         return
     last: list[Problem] = []
 
@@ -212,16 +219,17 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
         _show_health(invocation, found)
 
     query_and_show(invocation, watch_s, check_health, show)
-    _fail_if_unhealthy(last)
+    _fail_if_unhealthy(faults(last))
 
 
 def _until_healthy(invocation: Invocation) -> list[Problem]:
-    """Poll until the cluster is healthy or the timeout expires, and return the remaining problems."""
+    """Poll until only lasting problems remain or the timeout expires, and return the remaining problems."""
     import asyncio
 
     from streamctl.commands.partition.moves import POLL_S
     from streamctl.connection import ask
     from streamctl.reports.health import check_health
+    from streamctl.reports.problems import passing
     from streamkeep import StreamkeepError
     from streamkeep_common.seams.real.clock import RealClock
 
@@ -236,7 +244,7 @@ def _until_healthy(invocation: Invocation) -> list[Problem]:
                 if not error.retriable or clock.monotonic() > deadline_s:
                     raise
                 continue
-            if not found or clock.monotonic() > deadline_s:
+            if not passing(found) or clock.monotonic() > deadline_s:
                 return found
             await asyncio.sleep(POLL_S)
 
@@ -244,7 +252,7 @@ def _until_healthy(invocation: Invocation) -> list[Problem]:
 
 
 def _show_health(invocation: Invocation, found: list[Problem]) -> None:
-    from streamctl.reports.health import health_fields, problems_table
+    from streamctl.reports.problems import health_fields, problems_table
 
     if found or invocation.is_data:
         emit(invocation, health_fields(found), problems_table(found))

@@ -150,7 +150,7 @@ def explain(invocation: Invocation, /, *, name: str) -> None:
     """
     from streamctl.connection import ask
     from streamctl.reports.group_diagnosis import diagnose_group
-    from streamctl.reports.health import problems_table
+    from streamctl.reports.problems import problems_table
 
     diagnosis = ask(invocation, lambda cluster: diagnose_group(cluster, name))
     if diagnosis.causes or invocation.is_data:

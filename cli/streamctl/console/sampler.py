@@ -10,12 +10,13 @@ from dataclasses import replace
 from streamctl.cluster import Cluster
 from streamctl.console.snapshot import MIN_INTERVAL_S, Reading, Snapshot, Summarizer
 from streamctl.errors import error_text
-from streamctl.reports.groups import GroupView, PartitionLag, partitions_of
-from streamctl.reports.health import BEHIND_MS, ClusterState, broker_loads, lag_of
-from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
+from streamctl.reports.group_health import BEHIND_MS, Commits, assigned_to, lag_of, obstacle_of
+from streamctl.reports.groups import GroupView, PartitionLag
+from streamctl.reports.health import ClusterState, broker_loads, leader_replicas
+from streamctl.reports.problems import passing
+from streamkeep import AtTime, StreamkeepError, TopicPartition
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep_common.topics import INTERNAL_PREFIX
-from streamkeep_proto.v1.broker_pb2 import LogDirReplica
 from streamkeep_proto.v1.groups_pb2 import GroupInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse
 
@@ -27,8 +28,6 @@ _PAUSE_FACTOR = 9
 The pause never exceeds MAX_PAUSE_S.
 """
 _REFRESH_TIMEOUT_S = 3.0
-
-_Commits = Mapping[TopicPartition, CommittedOffset]
 
 
 class Sampler:
@@ -63,7 +62,7 @@ class Sampler:
             done.set()
             took_s = self._clock.monotonic() - began_s
             pause_s = max(INTERVAL_S - took_s, min(took_s * _PAUSE_FACTOR, MAX_PAUSE_S))
-            if self.error or self.snapshot is None or self.snapshot.problems:
+            if self.error or self.snapshot is None or passing(self.snapshot.problems):
                 pause_s = INTERVAL_S  # The poll may have been slow because it waited for a failed server.
 
     async def refresh(self) -> None:
@@ -94,25 +93,11 @@ async def _read(cluster: Cluster) -> Reading:
     responding = [broker for broker, each in dirs.items() if not isinstance(each, StreamkeepError)]
     loads = await broker_loads(cluster, responding if quorum.cluster_id else [])
     state = ClusterState(quorum, described.brokers, topics, dirs, loads)
-    reading = Reading(cluster.client.clock.now_ms() / 1_000, state, _leaders(state))
+    reading = Reading(cluster.client.clock.now_ms() / 1_000, state, leader_replicas(state))
     try:
         return await _with_groups(cluster, reading)
     except StreamkeepError as error:
         return replace(reading, groups_error=error.message or str(error))
-
-
-def _leaders(state: ClusterState) -> dict[TopicPartition, LogDirReplica]:
-    leader_of = {
-        (topic.topic_id, each.partition): each.leader for topic in state.topics for each in topic.partitions
-    }
-    return {
-        TopicPartition(replica.topic, replica.partition): replica
-        for broker, dirs in state.dirs.items()
-        if not isinstance(dirs, StreamkeepError)
-        for log_dir in dirs
-        for replica in log_dir.replicas
-        if leader_of.get((replica.topic_id, replica.partition)) == broker
-    }
 
 
 async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
@@ -135,17 +120,15 @@ async def _with_groups(cluster: Cluster, reading: Reading) -> Reading:
     return replace(reading, groups=views, overdue=await _overdue(cluster, views, commits))
 
 
-def _view(info: GroupInfo, commits: _Commits, counts: Mapping[str, int], reading: Reading) -> GroupView:
+def _view(info: GroupInfo, commits: Commits, counts: Mapping[str, int], reading: Reading) -> GroupView:
     """Compute a group's lag from its committed offsets and the partition leaders' offsets.
 
     Like `describe_group`, this covers all partitions of the topics that the group reads or has committed
     offsets for.
     """
-    assigned = [each for member in info.members for each in partitions_of((*member.assigned, *member.target))]
     lags = []
-    # Connect's workers subscribe to an internal topic only to form a group, and do not consume it.
     for topic in sorted(
-        {each.topic for each in (*assigned, *commits) if not each.topic.startswith(INTERNAL_PREFIX)}
+        {each.topic for each in (*assigned_to(info), *commits) if not each.topic.startswith(INTERNAL_PREFIX)}
     ):
         for name in (TopicPartition(topic, number) for number in range(counts.get(topic, 0))):
             commit, leader = commits.get(name), reading.leaders.get(name)
@@ -171,16 +154,30 @@ async def _without_trailing_markers(
     return [GroupView(view.info, [corrected(each) for each in view.partitions]) for view in views]
 
 
-async def _overdue(cluster: Cluster, views: Sequence[GroupView], commits: Mapping[str, _Commits]) -> set[str]:
-    """Return the groups that have members, and have unread records that are older than `BEHIND_MS`."""
+async def _overdue(
+    cluster: Cluster, views: Sequence[GroupView], commits: Mapping[str, Commits]
+) -> dict[str, str]:
+    """Return the groups with members and with unread records older than a minute, and the obstacle of each.
+
+    Records whose age cannot be looked up count as old.
+    """
     running = [view for view in views if view.info.members and view.lag]
-    ends = {
-        TopicPartition(each.topic, each.partition): (each.end or 0) - each.trailing_markers
-        for view in running
-        for each in view.partitions
-        if each.lag
-    }
+    behind = {view.info.group: [each for each in view.partitions if each.lag] for view in running}
+    ends = {_name(each): (each.end or 0) - each.trailing_markers for own in behind.values() for each in own}
     since = AtTime(cluster.client.clock.now_ms() - BEHIND_MS)
     found = (await cluster.admin.list_offsets(dict.fromkeys(ends, since))).succeeded
-    recent = {name: each.offset for name, each in found.items()}
-    return {view.info.group for view in running if lag_of(commits[view.info.group], ends, recent).is_behind}
+    recent = {name: found[name].offset if name in found else -1 for name in ends}
+
+    def is_behind(lags: Sequence[PartitionLag]) -> bool:
+        positions = {_name(each): max(each.earliest or 0, each.committed or 0) for each in lags}
+        return lag_of(positions, ends, recent).is_behind
+
+    return {
+        view.info.group: obstacle_of(view.info, commits[view.info.group])
+        for view in running
+        if is_behind(behind[view.info.group])
+    }
+
+
+def _name(lag: PartitionLag) -> TopicPartition:
+    return TopicPartition(lag.topic, lag.partition)

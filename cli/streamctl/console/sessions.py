@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeVar
 from streamctl.cluster import Cluster
 from streamctl.console.snapshot import Scope
 from streamctl.errors import CommandError, ExitCode
+from streamctl.reports.problems import Problem
 from streamkeep.security import ClientSecurity
 from streamkeep_common.seams import Clock
 
@@ -75,6 +76,8 @@ class Session:
     scope: Scope = field(default_factory=Scope)
     scope_time_s: float | None = None
     """The time of the cluster snapshot for which `scope`, the things that this user may see, was computed."""
+    workloads: tuple[float, list[Problem], list[str]] | None = None
+    """The time of a snapshot, the workloads' problems that this user may see, and what was not checked."""
     last_pages: Recent[tuple[float, dict[str, Any]]] = field(default_factory=lambda: Recent(8))
     """The time and data of recent pages by URL, to show while the cluster is unreachable."""
 

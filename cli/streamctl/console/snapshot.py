@@ -12,7 +12,8 @@ from dataclasses import dataclass, field, replace
 from streamctl.console.history import DISK, LAG, RATE, History
 from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
-from streamctl.reports.health import ClusterState, Problem, problems
+from streamctl.reports.health import ClusterState, held_back, problems
+from streamctl.reports.problems import Problem
 from streamctl.selection.topic_names import internal_topics
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep_proto.v1.broker_pb2 import LogDir, LogDirReplica
@@ -31,16 +32,16 @@ TREND_S = 30.0
 class Reading:
     """The state of the cluster as read in one poll.
 
-    `leaders` has the leader replica's state for each partition whose leader responded. `overdue` names the
-    groups with unread records that are older than a minute. `groups_error` says why the groups could not be
-    read.
+    `leaders` has the leader replica's state for each partition whose leader responded. `overdue` has the
+    groups with unread records that are older than a minute, each with the reason why it is stuck, if it is.
+    `groups_error` says why the groups could not be read.
     """
 
     time_s: float
     state: ClusterState
     leaders: Mapping[TopicPartition, LogDirReplica]
     groups: Sequence[GroupView] = ()
-    overdue: Collection[str] = ()
+    overdue: Mapping[str, str] = field(default_factory=dict)
     groups_error: str = ""
 
 
@@ -73,15 +74,17 @@ class GroupSummary:
     lag: int | None
     rates: Rates | None
     is_overdue: bool
+    obstacle: str = ""
+    """Why the group is stuck, or "" if it is not known to be."""
 
     @property
     def is_falling_behind(self) -> bool:
-        """Whether the group has members, unread records older than a minute, and a growing lag.
+        """Whether the group has members and unread records older than a minute, and is stuck or loses ground.
 
         `cluster health` reports groups by the same criteria.
         """
         is_growing = self.rates is not None and self.rates.in_per_s > self.rates.out_per_s
-        return bool(self.members) and self.is_overdue and is_growing
+        return bool(self.members) and self.is_overdue and (is_growing or bool(self.obstacle))
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +138,8 @@ def topic_of(problem: Problem) -> str:
 def _is_visible(problem: Problem, scope: Scope) -> bool:
     if problem.kind == "partition":
         return topic_of(problem) in scope.topics
+    if problem.kind == "rack":
+        return problem.name in scope.topics
     return scope.cluster or (problem.kind == "broker" and problem.problem.startswith("fenced"))
 
 
@@ -174,7 +179,7 @@ class Summarizer:
             _topics(reading, rates),
             self._groups(reading),
             [*problems(state), *unread],
-            [name for name, replica in reading.leaders.items() if _is_held_back(replica)],
+            held_back(reading.leaders),
         )
         if is_due:
             self._record(since_s)
@@ -219,6 +224,7 @@ class Summarizer:
                 view.lag if view.info.group in progress else None,
                 self._group_rates(view.info.group),
                 view.info.group in reading.overdue,
+                reading.overdue.get(view.info.group, ""),
             )
             for view in reading.groups
         }
@@ -238,10 +244,6 @@ class Summarizer:
             **{(LAG, name): group.lag for name, group in groups.items()},
         }
         self.history.record(values, since_s, self._latest.time_s)
-
-
-def _is_held_back(replica: LogDirReplica) -> bool:
-    return replica.HasField("last_stable_offset") and replica.last_stable_offset < replica.high_watermark
 
 
 def _topics(reading: Reading, rates: Mapping[str, float]) -> dict[str, TopicSummary]:

@@ -6,7 +6,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -15,7 +15,8 @@ from streamctl.console.history import LAG, RATE, History
 from streamctl.console.listing import MISSING, Grid, Shown, group_url, links, rate_text, topic_url, url
 from streamctl.console.rendering import number_text, plural
 from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary, topic_of
-from streamctl.reports.health import Problem
+from streamctl.reports.problems import Problem
+from streamctl.reports.workloads import EVERY
 from streamctl.text import seconds_text
 
 _PARTITION_STATES = {
@@ -38,6 +39,14 @@ _PARTITION_STATES = {
 Each has its severity (which sets its color), its wording for one and for several partitions, and a
 description of its effect.
 """
+_WORKLOADS = {
+    "connector": ("Connector", "bad", "/connector", "/connectors"),
+    "mirror": ("Mirror link", "bad", "/mirror", "/mirrors"),
+    "transaction": ("Topic", "warn", "", "/transactions"),
+    "queue": ("Queue", "warn", "/queue", "/queues"),
+}
+"""For each kind of workload: the noun before a name, the severity, the page of one, and the page of all."""
+_MAX_OF_A_KIND = 5
 
 
 class Finding(NamedTuple):
@@ -63,6 +72,24 @@ def findings(snapshot: Snapshot) -> list[Finding]:
     return [*servers, *_of_partitions(snapshot), *groups]
 
 
+def workload_findings(problems: Sequence[Problem]) -> Iterator[Finding]:
+    """Yield the first few problems of each kind of workload, and a count of all if there are more."""
+    for kind, (subject, tone, page, overview) in _WORKLOADS.items():
+        own = [each for each in problems if each.kind == kind]
+        for each in own[:_MAX_OF_A_KIND]:
+            text = each.problem.rstrip(".")
+            if each.name == EVERY:
+                yield Finding("warn", f"The {kind}s {text}.", overview, "Details")
+            else:
+                href = url(page, name=each.name) if page else overview
+                shown_tone = "warn" if "dead letter" in text else tone
+                yield Finding(shown_tone, f"{subject} {each.name}: {text}.", href, "Details")
+        if len(own) > _MAX_OF_A_KIND:
+            yield Finding(
+                tone, f"There are {plural(len(own), f'{kind} problem')} in all.", overview, "View all"
+            )
+
+
 def _of_server(problem: Problem) -> Finding:
     if problem.kind == "group":
         return Finding(
@@ -71,6 +98,10 @@ def _of_server(problem: Problem) -> Finding:
     text = problem.problem.rstrip(".")
     if problem.kind == "quorum":
         return Finding("bad", f"There is {text}.", "/cluster", "Cluster")
+    if problem.kind == "rack":
+        return Finding("warn", f"Topic {problem.name} has a {text}.", "/cluster", "Cluster")
+    if problem.kind == "balance":
+        return Finding("idle", f"The {problem.name} are {text}.", "/cluster", "Cluster")
     subject = "Log directory" if problem.kind == "log-dir" else problem.kind.capitalize()
     is_state = problem.kind == "log-dir" or text.startswith(("fenced", "unreachable", "overloaded"))
     verb = " is " if is_state else " " if text.startswith("does ") else ": "
@@ -123,8 +154,8 @@ def _outlook(group: GroupSummary) -> str:
         return ", and has no members"
     if not group.is_overdue:
         return ", all from the last minute"
-    if (rates := group.rates) is None:
-        return ""
+    if (rates := group.rates) is None or group.obstacle:
+        return f", and {group.obstacle}" if group.obstacle else ", some for over a minute"
     if group.is_falling_behind:
         return f", and falls further by {rate_text(rates.in_per_s - rates.out_per_s)} per second"
     if rates.catch_up_s is None:
@@ -139,8 +170,8 @@ def progress_cell(group: GroupSummary) -> Shown:
         return Shown("keeping up" if group.lag else "caught up", tone="good")
     if not group.members:
         return Shown("stopped", tone="idle")
-    if group.rates is None:
-        return Shown("behind", tone="warn")
+    if group.rates is None or group.obstacle:
+        return Shown("stuck" if group.obstacle else "behind", tone="warn")
     if group.rates.catch_up_s is None:
         return Shown("falling behind" if group.is_falling_behind else "stalled", tone="warn")
     return Shown(f"{seconds_text(group.rates.catch_up_s)} to catch up", tone="idle")

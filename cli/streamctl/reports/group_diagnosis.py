@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 
 from streamctl.cluster import Cluster
 from streamctl.reports.groups import GroupView, describe_group, member_names, partitions_of
-from streamctl.reports.health import Problem
+from streamctl.reports.problems import Problem
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep.admin.transactions import OpenTransaction
@@ -37,6 +37,8 @@ WAIT_S = 1.0
 """
 OPEN_S = 1.0
 """A transaction is reported if it has been open for this long."""
+UNCOMMITTED_S = 60.0
+"""A Kafka client with unread records is reported if its last commit is this old."""
 RECENT_S = 600.0
 """Members that left longer ago than this are not reported."""
 
@@ -98,6 +100,7 @@ def causes(view: GroupView, now_ms: int, transactions: Sequence[OpenTransaction]
     return [
         *_of_members(view, now_ms),
         *_of_processing(view),
+        *_of_commits(view, now_ms),
         *_of_rebalance(view),
         *_of_classic_rebalance(view),
         *_of_leaders(view),
@@ -149,6 +152,23 @@ def _of_processing(view: GroupView) -> Iterator[Problem]:
             _name(member),
             f"has been busy with the same records for {_duration(member.processing_ms)}{until}",
         )
+
+
+def _of_commits(view: GroupView, now_ms: int) -> Iterator[Problem]:
+    """Report the Kafka clients that have unread records and do not commit. They never report being busy."""
+    if not view.info.HasField("classic") or view.info.state != GROUP_STABLE:
+        return
+    for member in view.info.members:
+        own = [each for each in view.partitions if each.member == member.member_id]
+        last_ms = max((each.commit_time_ms for each in own), default=0)
+        behind = [TopicPartition(each.topic, each.partition) for each in own if each.lag]
+        if behind and last_ms and now_ms - last_ms >= UNCOMMITTED_S * 1_000:
+            yield Problem(
+                "processing",
+                _name(member),
+                f"has committed nothing for {_duration(now_ms - last_ms)}, with records left in "
+                f"{_partitions_text(behind)}; unless they have just arrived, it is stuck on one of them",
+            )
 
 
 def _of_rebalance(view: GroupView) -> Iterator[Problem]:

@@ -17,6 +17,7 @@ from streamctl.selection.partition_offsets import (
     known_offsets,
     named_partitions,
 )
+from streamctl.text import counted
 from streamkeep import CommittedOffset, StreamkeepError, TopicPartition
 from streamkeep_common.errors import UnknownGroupError
 
@@ -74,8 +75,13 @@ async def plan_resets(cluster: Cluster, group: str, names: Sequence[str], target
     if names:
         wanted = await named_partitions(cluster, names)
     else:
-        existing = {topic.name for topic in await cluster.admin.list_topics()}
+        existing = {topic.name: topic.partitions for topic in await cluster.admin.list_topics()}
         wanted = sorted(each for each in committed if each.topic in existing)
+        if left := sum(existing[topic] for topic in {each.topic for each in wanted}) - len(wanted):
+            cluster.warn(
+                f"The reset leaves out {counted(left, 'partition')} without a committed offset; "
+                "name the topics to reset all their partitions."
+            )
     if not wanted:
         raise CommandError(
             f"group '{group}' has no committed offsets; name the topics to reset",

@@ -39,6 +39,8 @@ class PartitionLag:
 
     They have offsets, but do not count as lag.
     """
+    commit_time_ms: int = 0
+    """The time of the commit, or 0 if there is none or it is unknown."""
 
     @property
     def lag(self) -> int | None:
@@ -129,6 +131,7 @@ def _lag(
         None if known is None else known.earliest,
         None if known is None else known.latest,
         has_leader=offsets is not None,
+        commit_time_ms=0 if committed is None else committed.commit_time_ms,
     )
 
 

@@ -10,8 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from streamctl.main import cli
-from streamctl.reports import group_diagnosis
-from streamctl.reports import health as group_health
+from streamctl.reports import group_diagnosis, group_health
 from streamkeep.blocking import Admin, Consumer, Producer
 from streamkeep.testing import Cluster
 

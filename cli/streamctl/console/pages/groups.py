@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import msgspec
@@ -17,10 +18,11 @@ from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.group_diagnosis import diagnose_group
 from streamctl.reports.group_resets import Reset, Target, apply_resets, plan_resets, resets_table
-from streamctl.reports.groups import lag_table, members_table, state_text
+from streamctl.reports.groups import GroupView, describe_group, lag_table, members_table, state_text
 from streamctl.selection.offset_grammar import parse_offsets
 
 _ICON = "M9 11a3 3 0 1 0 0-7 3 3 0 0 0 0 7M2 20c0-8 14-8 14 0M16 4c4 1 4 6 0 7M19 15c2 1 3 3 3 5"
+_SHIFT = re.compile(r"[-+]?[0-9]{1,18}")
 section = Section("Groups", "/groups", _ICON)
 
 
@@ -62,20 +64,47 @@ async def group(visit: Visit) -> Values:
 @section.route("POST", "/group/plan")
 async def plan(visit: Visit) -> Response:
     """Preview a reset of a group's offsets, with a form that commits exactly the previewed offsets."""
-    name, topic = visit.required("name"), visit.text("topic")
-    wanted = parse_offsets(visit.required("position"), now_ms=round(visit.now_s * 1_000))
-    if wanted.stop is not None:
-        raise CommandError("a reset needs one position, not a range", ExitCode.USAGE)
-    planned = await plan_resets(visit.cluster, name, [topic] if topic else [], Target(wanted.start))
+    name, target = visit.required("name"), _target(visit)
+    view = await describe_group(visit.cluster, name)
+    planned = await plan_resets(visit.cluster, name, _names(visit, view), target)
+    changed = {each.topic_partition for each in planned}
+    others = [each for each in view.partitions if (each.topic, each.partition) not in changed]
     values = {
         "name": name,
         "resets": listing(resets_table(planned[:PAGE_ROWS]), "", {}),
         "unlisted": max(0, len(planned) - PAGE_ROWS),
         "plan": msgspec.json.encode(planned).decode(),
+        "lag": sum(each.end - each.after for each in planned) + sum(each.lag or 0 for each in others),
+        "other_lag": sum(each.lag or 0 for each in others),
+        "is_lag_known": all(each.lag is not None for each in others),
     }
-    return HTMLResponse(
-        visit.render("parts/plan.html", **values, lag=sum(each.end - each.after for each in planned))
+    return HTMLResponse(visit.render("parts/plan.html", **values))
+
+
+def _target(visit: Visit) -> Target:
+    position, shift = visit.text("position").strip(), visit.text("shift").strip()
+    if position and shift:
+        raise CommandError("give either a position or a shift, not both", ExitCode.USAGE)
+    if shift:
+        if not _SHIFT.fullmatch(shift):
+            raise CommandError(f"the shift must be a whole number, not '{shift[:40]}'", ExitCode.USAGE)
+        return Target(None, int(shift))
+    wanted = parse_offsets(visit.required("position"), now_ms=round(visit.now_s * 1_000))
+    if wanted.stop is not None:
+        raise CommandError("a reset needs one position, not a range", ExitCode.USAGE)
+    return Target(wanted.start)
+
+
+def _names(visit: Visit, view: GroupView) -> list[str]:
+    """Return the topics or the partition to reset. A topic includes the partitions that have no commit."""
+    topics = (
+        [visit.text("topic")] if visit.text("topic") else sorted({each.topic for each in view.partitions})
     )
+    if (partition := visit.number("partition")) is None:
+        return topics
+    if len(topics) != 1:
+        raise CommandError("choose the topic whose partition is to be reset", ExitCode.USAGE)
+    return [f"{topics[0]}:{partition}"]
 
 
 @section.action("/group/reset")

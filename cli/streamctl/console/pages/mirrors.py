@@ -14,6 +14,7 @@ from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.mirrors import findings, status_tables, summary_table
 from streamctl.reports.table import Alarming, Cell, Table
+from streamctl.reports.workloads import link_problem
 from streamkeep.mirror.config import check_link_name
 from streamkeep.mirror.status import MirrorStatus, MirrorTopicStatus
 
@@ -28,7 +29,7 @@ async def mirrors(visit: Visit) -> Values:
     problems = [
         Finding("bad", f"{each.name}: {problem}", _url(each.name), "Topics")
         for each in links
-        if (problem := _problem(each))
+        if (problem := link_problem(each))
     ]
     return {"problems": problems, "links": visit.listing(_grid(summary_table(links), links))}
 
@@ -52,13 +53,6 @@ async def mirror(visit: Visit) -> Values:
         "more_notes": len(notes[_MAX_FINDINGS:]),
         "topics": visit.listing(_grid(topics, link.topics)),
     }
-
-
-def _problem(link: MirrorStatus) -> str:
-    """Return why a link needs attention, or "" if it does not."""
-    if link.state == "stopped":
-        return "no process runs this link, so nothing is being copied"
-    return next(iter(findings(link)), "not all topics are being copied") if link.state == "degraded" else ""
 
 
 def _grid(table: Table, statuses: Sequence[MirrorStatus | MirrorTopicStatus]) -> Grid:

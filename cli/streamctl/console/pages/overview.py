@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.charts import Chart, history_chart
@@ -9,8 +11,17 @@ from streamctl.console.history import DISK, LAG, RATE
 from streamctl.console.listing import Grid, group_url, rate_text, size, topic_url
 from streamctl.console.routing import Section, Values, sampler_outage
 from streamctl.console.snapshot import Snapshot
-from streamctl.console.summaries import findings, furthest_behind, lag_cell, progress_cell, rate_cell
+from streamctl.console.summaries import (
+    findings,
+    furthest_behind,
+    lag_cell,
+    progress_cell,
+    rate_cell,
+    workload_findings,
+)
 from streamctl.console.visit import Visit
+from streamctl.reports.problems import Problem
+from streamctl.reports.workloads import workload_problems
 from streamctl.text import size_text
 
 section = Section("Overview", "/", "M3 12h4l3-8 4 16 3-8h4")
@@ -18,6 +29,8 @@ section = Section("Overview", "/", "M3 12h4l3-8 4 16 3-8h4")
 _TOP_ROWS = 6
 _TOP_LINES = 3
 _MAX_MATCHES = 10
+_CHECK_S = 5.0
+_SEVERITIES = ("bad", "warn", "idle")
 
 
 @section.page("/", "overview.html")
@@ -28,8 +41,12 @@ async def overview(visit: Visit) -> Values:
     behind = furthest_behind(snapshot.groups.values())[:_TOP_ROWS]
     topic_rows = [(each.name, rate_cell(each, history), size(each.size_bytes)) for each in busiest]
     group_rows = [(each.name, progress_cell(each), lag_cell(each, history)) for each in behind]
+    workloads, unchecked = await _workloads(visit, snapshot)
+    found = [*findings(snapshot), *workload_findings(workloads)]
     return {
-        "findings": findings(snapshot),
+        "findings": sorted(found, key=lambda each: _SEVERITIES.index(each.tone)),
+        "problem_count": sum(each.tone != "idle" for each in found),
+        "unchecked": unchecked,
         "brokers": sum(not each.fenced for each in snapshot.brokers),
         "topic_count": len(topics),
         "group_count": len(snapshot.groups),
@@ -37,6 +54,22 @@ async def overview(visit: Visit) -> Values:
         "topics": visit.listing(Grid(("TOPIC", "RECORDS/S", "SIZE"), topic_rows), "topics"),
         "groups": visit.listing(Grid(("GROUP", "PROGRESS", "LAG"), group_rows), "groups"),
     }
+
+
+async def _workloads(visit: Visit, snapshot: Snapshot) -> tuple[list[Problem], list[str]]:
+    """Return the problems of connectors, links, queues and transactions, and the checks that were left out.
+
+    They are read with the user's own credentials, once for each snapshot.
+    """
+    session = visit.session
+    if visit.console.sampler.error:  # The page already says that the cluster is unreachable.
+        return ([], []) if session.workloads is None else session.workloads[1:]
+    if session.workloads is None or session.workloads[0] != snapshot.time_s:
+        unchecked: list[str] = []
+        cluster = replace(visit.cluster, warn=unchecked.append)
+        found = await workload_problems(cluster, snapshot.topics, snapshot.held_back, timeout_s=_CHECK_S)
+        session.workloads = snapshot.time_s, found, unchecked
+    return session.workloads[1:]
 
 
 def _charts(visit: Visit, snapshot: Snapshot) -> list[Chart]:

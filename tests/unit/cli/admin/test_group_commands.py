@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from streamctl.reports.group_diagnosis import causes
+from streamctl.reports.group_health import Lag, falling_behind, lag_of
 from streamctl.reports.group_rates import rates_between, total_rates, with_rates
 from streamctl.reports.groups import GroupView, PartitionLag, lag_table
-from streamctl.reports.health import Lag, falling_behind, lag_of
 from streamctl.shapes import SHAPES
 from streamkeep import CommittedOffset, StreamkeepError, TopicPartition
 from streamkeep.admin.outcomes import Outcomes
@@ -270,7 +270,7 @@ def test_two_looks_tell_how_fast_it_goes_and_when_it_will_have_caught_up() -> No
 
 
 def test_a_group_is_ill_that_is_a_minute_behind_and_falls_further_behind() -> None:
-    place = {TopicPartition("t", 0): CommittedOffset(100), TopicPartition("offline", 0): CommittedOffset(1)}
+    place = {TopicPartition("t", 0): 100, TopicPartition("offline", 0): 1}
 
     def at(end: int, recent: int) -> dict[str, Lag]:
         return {"g": lag_of(place, {TopicPartition("t", 0): end}, {TopicPartition("t", 0): recent})}

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from streamctl.reports.health import ClusterState, Problem, problems
+from streamctl.reports.health import ClusterState, problems
+from streamctl.reports.problems import Problem
 from streamkeep.errors import UnavailableError
 from streamkeep_proto.v1 import raft_pb2
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirState

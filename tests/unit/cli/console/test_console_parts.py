@@ -61,7 +61,9 @@ def reading(time_s, end, committed, topic_id=b"1", isr=(1, 2)):
         GroupInfo(group="g", members=[MemberInfo()]), [PartitionLag("t", 0, None, committed, 0, end)]
     )
     leaders = {TopicPartition("t", 0): LogDirReplica(topic_id=topic_id, high_watermark=end)}
-    return Reading(time_s, ClusterState(DescribeQuorumResponse(), [], [topic], {}), leaders, [group], {"g"})
+    return Reading(
+        time_s, ClusterState(DescribeQuorumResponse(), [], [topic], {}), leaders, [group], {"g": ""}
+    )
 
 
 def test_rates_come_from_two_readings_of_the_same_topic():

@@ -1,0 +1,129 @@
+"""Finds the consumer groups that fall behind or are stuck. The console judges groups by the same rules."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from streamctl.reports.groups import partitions_of
+from streamctl.reports.problems import Lasting, Problem
+from streamctl.text import counted, seconds_text
+from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
+from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
+from streamkeep_common.topics import INTERNAL_PREFIX
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep_proto.v1.groups_pb2 import GroupInfo
+
+BEHIND_MS = 60_000
+"""A consumer group is reported as behind once its oldest unread record is this old."""
+SAMPLE_INTERVAL_S = 1.0
+
+_SINK_GROUPS = "connect."
+"""The prefix of the groups of sinks, which may collect records for minutes and report their own stalls."""
+
+Commits = Mapping[TopicPartition, CommittedOffset]
+
+
+class Lag(NamedTuple):
+    """A group's lag in records, and whether any of those records is older than `BEHIND_MS`.
+
+    `obstacle` is the result of `obstacle_of`.
+    """
+
+    records: int
+    is_behind: bool
+    obstacle: str = ""
+
+
+async def group_problems(cluster: Cluster) -> list[Problem]:
+    """Return a problem for each consumer group that is over a minute behind, and is stuck or loses ground.
+
+    Empty groups are skipped, because they may be stopped on purpose. If any group is behind, this takes an
+    extra second to sample the lag again.
+    """
+    try:
+        before = await _lags(cluster)
+        if not any(lag.is_behind for lag in before.values()):
+            return []
+        await asyncio.sleep(SAMPLE_INTERVAL_S)
+        return list(falling_behind(before, await _lags(cluster)))
+    except StreamkeepError as error:
+        return [Problem("group", "all", f"cannot determine the lag: {error.message or error}")]
+
+
+async def _lags(cluster: Cluster) -> dict[str, Lag]:
+    admin = cluster.admin
+    names = [group.group for group in await admin.list_groups() if group.members]
+    if not names:
+        return {}
+    described, committed = await asyncio.gather(admin.describe_groups(names), admin.list_group_offsets(names))
+    for error in (*described.failed.values(), *committed.failed.values()):
+        if not isinstance(error, UnknownGroupError | AuthorizationFailedError):
+            raise error
+    infos, commits = described.succeeded, committed.succeeded
+    read = {name: (*assigned_to(infos[name]), *commits[name]) for name in infos if name in commits}
+    partitions = {each for own in read.values() for each in own}
+    since = AtTime(cluster.client.clock.now_ms() - BEHIND_MS)
+    found = await asyncio.gather(
+        admin.list_offsets(dict.fromkeys(partitions, "earliest")),
+        admin.list_offsets(dict.fromkeys(partitions, "latest"), skip_markers=True),
+        admin.list_offsets(dict.fromkeys(partitions, since)),
+    )
+    starts, ends, recent = ({each: at.offset for each, at in one.succeeded.items()} for one in found)
+    lags = {}
+    for name, own in read.items():
+        offsets = {each: commit.offset for each, commit in commits[name].items()}
+        positions = {each: max(starts[each], offsets.get(each, 0)) for each in own if each in starts}
+        lags[name] = lag_of(positions, ends, recent)._replace(
+            obstacle=obstacle_of(infos[name], commits[name])
+        )
+    return lags
+
+
+def assigned_to(info: GroupInfo) -> list[TopicPartition]:
+    """Return the partitions that a group's members read, or are about to."""
+    assigned = [each for member in info.members for each in partitions_of((*member.assigned, *member.target))]
+    # Connect's workers subscribe to an internal topic only to form a group, and do not consume it.
+    return [each for each in assigned if not each.topic.startswith(INTERNAL_PREFIX)]
+
+
+def lag_of(
+    positions: Mapping[TopicPartition, int],
+    ends: Mapping[TopicPartition, int],
+    recent: Mapping[TopicPartition, int],
+) -> Lag:
+    """Compute a group's lag, and whether any of its unread records is more than a minute old.
+
+    `positions` has the first unread offset of each partition, which is the log's start if nothing is
+    committed. `recent` has each partition's first offset written in the last minute, or -1 if there is none.
+    Partitions whose leaders did not respond are skipped, because they are reported separately.
+    """
+    known = {each: offset for each, offset in positions.items() if each in ends and each in recent}
+    return Lag(
+        sum(max(0, ends[each] - offset) for each, offset in known.items()),
+        any(offset < (recent[each] if recent[each] >= 0 else ends[each]) for each, offset in known.items()),
+    )
+
+
+def obstacle_of(info: GroupInfo, commits: Commits) -> str:
+    """Return why a group that is behind counts as stuck, or "" if nothing suggests that it is."""
+    if info.group.startswith(_SINK_GROUPS):
+        return ""
+    if (busy_ms := max((each.processing_ms for each in info.members), default=0)) >= BEHIND_MS:
+        return f"has a member that has been busy with the same records for {seconds_text(busy_ms / 1_000)}"
+    return "" if commits else "has never committed an offset"
+
+
+def falling_behind(before: Mapping[str, Lag], after: Mapping[str, Lag]) -> Iterator[Problem]:
+    """Yield a problem for each group that is behind, and is stuck or has more lag in the second sample."""
+    for name, lag in after.items():
+        more, left = lag.records - before.get(name, lag).records, counted(lag.records, "record")
+        if lag.is_behind and lag.obstacle:
+            yield Lasting("group", name, f"{left} behind, and {lag.obstacle}")
+        elif lag.is_behind and more > 0:
+            yield Problem(
+                "group", name, f"{left} behind, growing by {round(more / SAMPLE_INTERVAL_S)} per second"
+            )

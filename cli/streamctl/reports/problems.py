@@ -1,0 +1,40 @@
+"""The problems that `cluster health`, `group explain` and the console report, and their output."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+
+from streamctl.reports.table import Table
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """A problem, and the `name` of what it affects. `kind` is a category such as broker or partition."""
+
+    kind: str
+    name: str
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class Lasting(Problem):
+    """A problem that stays until somebody acts, so that there is no use in waiting for it to end."""
+
+
+def faults(found: Sequence[Problem]) -> list[Problem]:
+    """Return the problems that make a cluster unhealthy. An uneven cluster works, and is only reported."""
+    return [each for each in found if each.kind != "balance"]
+
+
+def passing(found: Sequence[Problem]) -> list[Problem]:
+    """Return the problems that may end by themselves, as they do after a restart."""
+    return [each for each in found if not isinstance(each, Lasting)]
+
+
+def health_fields(found: Sequence[Problem]) -> dict[str, object]:
+    return {"healthy": not faults(found), "problems": [asdict(each) for each in found]}
+
+
+def problems_table(found: Sequence[Problem]) -> Table:
+    return Table(("WHAT", "NAME", "PROBLEM"), [(each.kind, each.name, each.problem) for each in found])

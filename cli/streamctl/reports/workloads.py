@@ -1,0 +1,132 @@
+"""Finds the problems of what runs on a cluster: connectors, mirror links, queues and transactions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Collection, Iterator, Sequence
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+from streamctl.reports.mirrors import findings
+from streamctl.reports.problems import Lasting, Problem
+from streamctl.reports.queues import list_queues
+from streamctl.text import counted, seconds_text
+from streamkeep import StreamkeepError, TopicPartition
+from streamkeep.connect.control.topics import CONTROL_TOPIC
+from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
+from streamkeep.mirror.config import STATE_PREFIX
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamctl.reports.connectors import ConnectorStatus
+    from streamkeep.admin.transactions import OpenTransaction
+    from streamkeep.mirror.status import MirrorStatus
+    from streamkeep_proto.v1.queues_pb2 import QueueInfo
+
+BLOCKED_MS = 10_000
+"""A topic is reported as blocked once a transaction has been open in it for this long."""
+EVERY = "*"
+"""The name in a problem which says that a check has failed. Nothing of these kinds can have this name."""
+
+
+async def workload_problems(
+    cluster: Cluster, topics: Collection[str], held_back: Sequence[TopicPartition], *, timeout_s: float
+) -> list[Problem]:
+    """Return the failed connectors, the links that do not copy, the dead letters and the blocked topics.
+
+    `topics` names all topics, and `held_back` the partitions with an open transaction. A check that fails is
+    a problem too. One that the user is not allowed to make gives a warning instead.
+    """
+    checks = {"queue": _queues(cluster)}
+    if CONTROL_TOPIC in topics:
+        checks["connector"] = _connectors(cluster)
+    if any(each.startswith(STATE_PREFIX) for each in topics):
+        checks["mirror"] = _mirrors(cluster)
+    if held_back:
+        checks["transaction"] = _transactions(cluster, held_back)
+    found = await asyncio.gather(*(_checked(cluster, *each, timeout_s) for each in sorted(checks.items())))
+    return [problem for problems in found for problem in problems]
+
+
+async def _checked(
+    cluster: Cluster, kind: str, check: Awaitable[list[Problem]], timeout_s: float
+) -> list[Problem]:
+    try:
+        return await asyncio.wait_for(check, timeout_s)
+    except AuthenticationFailedError:
+        raise
+    except AuthorizationFailedError as error:
+        cluster.warn(f"The {kind}s were not checked: {error.message}")
+        return []
+    except StreamkeepError as error:
+        reason = error.message or str(error)
+    except TimeoutError:
+        reason = f"there was no answer in {seconds_text(timeout_s)}"
+    return [Problem(kind, EVERY, f"cannot be checked: {reason}")]
+
+
+async def _connectors(cluster: Cluster) -> list[Problem]:
+    if not find_spec("msgspec"):
+        cluster.warn("The connectors were not checked, because the extra 'connect' is not installed.")
+        return []
+    from streamctl.reports.connectors import list_connectors
+
+    return [problem for each in await list_connectors(cluster) for problem in of_connector(each)]
+
+
+async def _mirrors(cluster: Cluster) -> list[Problem]:
+    links = await cluster.admin.list_mirrors()
+    return [
+        Lasting("mirror", each.name, f"{each.state}: {why}") for each in links if (why := link_problem(each))
+    ]
+
+
+async def _queues(cluster: Cluster) -> list[Problem]:
+    return [problem for each in await list_queues(cluster) for problem in of_queue(each)]
+
+
+async def _transactions(cluster: Cluster, held_back: Sequence[TopicPartition]) -> list[Problem]:
+    found = await cluster.admin.list_open_transactions(held_back)
+    return list(of_transactions(found, cluster.client.clock.now_ms()))
+
+
+def link_problem(link: MirrorStatus) -> str:
+    """Return why a mirror link needs attention, or "" if it does not."""
+    if link.state == "stopped":
+        return "no process runs this link, so nothing is being copied"
+    return next(iter(findings(link)), "not all topics are being copied") if link.state == "degraded" else ""
+
+
+def of_connector(connector: ConnectorStatus) -> Iterator[Problem]:
+    if not connector.is_healthy:
+        error = next((each.status.error for each in connector.tasks if each.status.error), "")
+        why = "no worker runs it" if connector.state == "unassigned" else error.partition("\n")[0]
+        yield Lasting("connector", connector.name, ": ".join(filter(None, (connector.state, why))))
+    if connector.rejected:
+        letters, topic = counted(connector.rejected, "dead letter"), connector.entry.definition.dead_letters
+        yield Lasting("connector", connector.name, f"{letters} in this run, in topic {topic}")
+
+
+def of_queue(info: QueueInfo) -> Iterator[Problem]:
+    if info.dead:
+        letters = counted(info.dead, "dead letter")
+        yield Lasting("queue", info.queue, f"{letters} in topic {info.definition.dead_letters}")
+    if info.problems:
+        yield Lasting("queue", info.queue, info.problems[0])
+
+
+def of_transactions(found: Sequence[OpenTransaction], now_ms: int) -> Iterator[Problem]:
+    """Yield a problem for each topic that a hanging or an old transaction blocks. It names the oldest."""
+    oldest: dict[str, OpenTransaction] = {}
+    for each in sorted(found, key=lambda each: each.start_time_ms):
+        if each.transactional_id is None or now_ms - each.start_time_ms >= BLOCKED_MS:
+            oldest.setdefault(each.topic_partition.topic, each)
+    for topic, each in sorted(oldest.items()):
+        which = "a hanging transaction" if each.transactional_id is None else "the transaction"
+        owner = each.transactional_id or f"producer {each.producer_id}"
+        age = seconds_text(max(0, now_ms - each.start_time_ms) / 1_000)
+        yield Lasting(
+            "transaction",
+            topic,
+            f"blocked for read-committed consumers by {which} of {owner}, open for {age}",
+        )

@@ -1,0 +1,116 @@
+"""`cluster health` and the console name the same problems, and neither is green by omission."""
+
+import asyncio
+import html
+import json
+import re
+import time
+
+import pytest
+from click.testing import CliRunner
+
+from streamctl.main import cli
+from streamctl.reports import workloads
+from streamkeep import blocking, testing
+from streamkeep.errors import UnavailableError
+from tests.support.console import Visitor, fill_queue, running_console, wait_until
+
+pytestmark = pytest.mark.process
+
+
+@pytest.fixture
+def cluster():
+    with testing.Cluster() as cluster:
+        yield cluster
+
+
+def streamctl(cluster, *words):
+    return CliRunner().invoke(cli, [*words, "-b", cluster.bootstrap])
+
+
+def health(cluster, *options):
+    result = streamctl(cluster, "cluster", "health", "-o", "json", *options)
+    found = json.loads(result.stdout)["problems"]
+    return result.exit_code, {(each["kind"], each["name"]): each["problem"] for each in found}
+
+
+def words(reply):
+    return " ".join(html.unescape(re.sub(r"<[^>]*>", " ", reply.text)).split())
+
+
+def test_failed_workloads_are_listed_but_not_waited_for(cluster, monkeypatch):
+    monkeypatch.setattr(workloads, "BLOCKED_MS", 0)
+    fill_queue(cluster.bootstrap, "orders", "invoicing", "nothing to pay")
+    cluster.create_topic("__mirror.dr", partitions=1)
+    assert streamctl(cluster, "connect", "apply", "tests/integration/connect/idle.toml").exit_code == 0
+    with (
+        blocking.Producer(cluster.bootstrap, transactional_id="slow") as producer,
+        producer.transaction() as open_,
+    ):
+        open_.send("orders", b"{}").result()
+        wait_until(lambda: ("queue", "invoicing") in health(cluster)[1])
+        exit_code, problems = health(cluster)
+        assert (exit_code, health(cluster, "--wait")[0]) == (10, 0)
+        assert problems.keys() == {
+            ("connector", "idle"),
+            ("mirror", "dr"),
+            ("queue", "invoicing"),
+            ("transaction", "orders"),
+        }
+        with running_console(cluster.bootstrap) as running:
+            page = words(Visitor.by_link(running.console.link.url).get("/"))
+    assert "4 problems need attention" in page
+    for (_, name), problem in problems.items():
+        assert f"{name}: {problem.partition(', open for')[0]}" in page
+
+
+@pytest.mark.parametrize("failure", [UnavailableError("gone"), TimeoutError()])
+def test_a_check_that_fails_is_a_problem(cluster, monkeypatch, failure):
+    async def fail(_cluster):
+        await asyncio.sleep(0)
+        raise failure
+
+    monkeypatch.setattr(workloads, "list_queues", fail)
+    exit_code, problems = health(cluster)
+    assert exit_code == 10 and problems["queue", "*"].startswith("cannot be checked")
+
+
+def test_a_group_that_has_never_committed_is_behind_by_its_oldest_record(cluster):
+    cluster.create_topic("old", partitions=1)
+    with blocking.Producer(cluster.bootstrap) as producer:
+        producer.send_many(
+            "old", [b"x"] * 10, timestamps_ms=[(time.time_ns() // 10**6) - 3_600_000] * 10
+        ).result()
+    with blocking.Consumer(cluster.bootstrap, group="new") as consumer:
+        consumer.subscribe("old")
+        next(consumer)
+        sentence = "10 records behind, and has never committed an offset"
+        assert health(cluster) == (10, {("group", "new"): sentence})
+        with running_console(cluster.bootstrap) as running:
+            visitor = Visitor.by_link(running.console.link.url)
+            assert "stuck" in words(visitor.get("/groups"))
+            assert sentence in words(visitor.get("/")) and sentence in words(visitor.get("/group?name=new"))
+
+
+@pytest.mark.parametrize(
+    ("form", "left"),
+    [
+        ({"position": "end"}, 0),
+        ({"position": "end", "topic": "t", "partition": "0"}, 20),
+        ({"position": "-5", "partition": "1"}, 15),
+        ({"shift": "1", "partition": "0"}, 29),
+    ],
+)
+def test_a_reset_leaves_as_many_records_to_read_as_its_preview_says(cluster, form, left):
+    cluster.create_topic("t", partitions=2)
+    with blocking.Producer(cluster.bootstrap) as producer, blocking.Admin(cluster.bootstrap) as admin:
+        for partition in range(2):
+            producer.send_many("t", [b"x"] * 20, partition=partition).result()
+        admin.alter_group_offsets("g", {("t", 0): 10}).values_or_raise()
+    with running_console(cluster.bootstrap) as running:
+        visitor = Visitor.by_link(running.console.link.url)
+        preview = visitor.post("/group/plan", name="g", **form).text
+        plan = html.unescape(re.search(r'name="plan" value="(.*?)"', preview)[1])
+        assert visitor.post("/group/reset", name="g", plan=plan).status == 303
+    assert f"will have {left} records to read" in preview
+    assert json.loads(streamctl(cluster, "group", "describe", "g", "-o", "json").stdout)["lag"] == left
