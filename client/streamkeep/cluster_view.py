@@ -10,6 +10,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from streamkeep.topic_partition import TopicPartition
@@ -82,7 +83,7 @@ class ClusterView:
 
     def apply(self, response: GetMetadataResponse) -> list[str]:
         """Merge a response into the view. Returns the names of the topics that it reports as missing."""
-        self.stale = response.stale
+        self.stale, addresses = response.stale, self.addresses
         if response.cluster_epoch > self.cluster_epoch:
             self._begin_epoch(response.cluster_epoch)
         if response.metadata_index >= self.metadata_index:
@@ -95,7 +96,8 @@ class ClusterView:
             elif topic.name:
                 missing.append(topic.name)
                 self._remove_topic(topic.name, response.metadata_index)
-        self._refresh_addresses()
+        named = (self.topics[each.name] for each in response.topics if each.name in self.topics)
+        self._refresh_addresses(named if self.addresses == addresses else None)
         return missing
 
     def apply_hint(self, topic_partition: TopicPartition | tuple[str, int], hint: LeaderHint) -> bool:
@@ -147,7 +149,7 @@ class ClusterView:
         if known is not None and known.metadata_index <= metadata_index:
             del self.topics[name]
 
-    def _refresh_addresses(self) -> None:
-        for topic in self.topics.values():
+    def _refresh_addresses(self, topics: Iterable[TopicView] | None = None) -> None:
+        for topic in self.topics.values() if topics is None else topics:
             for partition in topic.partitions:
                 partition.address = self.addresses.get(partition.leader, NO_ADDRESS)

@@ -83,7 +83,9 @@ class MetadataCache:
         self._loop = loop
         self._clock = clock
         self._names: dict[str, None] = {}
-        self._listeners: list[Callable[[], None]] = []
+        self._wanted: dict[str, None] | None = {}
+        """The topics that the next refresh asks for, or None for all of `_names`."""
+        self._listeners: dict[Callable[[], None], bool] = {}
         self._pace = Backoff(_PACE, rng)
         self._patient_pace = Backoff(_PATIENT_PACE, rng)
         self._trouble_since_s = float("-inf")
@@ -97,14 +99,16 @@ class MetadataCache:
         self._is_notifying = False
         self.closed = False
 
-    def watch(self, listener: Callable[[], None]) -> None:
+    def watch(self, listener: Callable[[], None], *, new_topics: bool = True) -> None:
         """Call `listener` after every metadata response, whenever a broker's leader hint changes the cached
         metadata, and when the cache is closed.
+
+        Without `new_topics`, it is not called for a lookup that changes nothing that was already cached.
         """
-        self._listeners.append(listener)
+        self._listeners[listener] = new_topics
 
     def unwatch(self, listener: Callable[[], None]) -> None:
-        self._listeners.remove(listener)
+        del self._listeners[listener]
 
     async def topic(self, name: str, *, timeout_s: float) -> TopicView:
         """Return a topic, fetching it if it is not cached. It is then refreshed for as long as it exists.
@@ -160,7 +164,7 @@ class MetadataCache:
         answers, is_new = 0, name not in self._names
         while answers < _MISSING_ROUNDS:
             self._names[name] = None
-            error = await self.refresh(at_once=is_new)
+            error = await self._refresh(name, at_once=is_new)
             is_new = False
             known = self.view.topics.get(name)
             if known is not None:
@@ -206,7 +210,10 @@ class MetadataCache:
 
         `at_once` skips the backoff. Use it when the metadata is known to have changed.
         """
-        next_round = self._begin_round()
+        return await self._refresh(None, at_once=at_once)
+
+    async def _refresh(self, name: str | None, *, at_once: bool) -> StreamkeepError | None:
+        next_round = self._begin_round(name)
         if at_once:
             self._is_urgent = True
             self._rested.set()
@@ -224,10 +231,15 @@ class MetadataCache:
             self._end_round(self._next_round, ClosedError("the client was closed"))
             self._notify()  # otherwise tasks that wait for a leader would hang
 
-    def _begin_round(self) -> asyncio.Future[StreamkeepError | None]:
+    def _begin_round(self, name: str | None = None) -> asyncio.Future[StreamkeepError | None]:
+        """Request a refresh of one topic, or by default of all topics in use."""
         self._loop.check()
         if self.closed:
             raise ClosedError("the client is closed")
+        if name is None:
+            self._wanted = None
+        elif self._wanted is not None:
+            self._wanted[name] = None
         if self._next_round is None:
             self._next_round = asyncio.get_running_loop().create_future()
         if self._asking is None:
@@ -272,7 +284,9 @@ class MetadataCache:
             timer.cancel()
 
     async def _ask_once(self) -> StreamkeepError | None:
-        names, is_stale = list(self._names), False
+        wanted, self._wanted = self._wanted, {}
+        self._names.update(wanted or {})  # the last refresh may have dropped one as missing
+        names, is_stale = list(self._names if wanted is None else wanted), False
         timer = asyncio.get_running_loop().call_later(SILENCE_S, self._log_last_failure)
         try:
             for start in range(0, len(names) or 1, TOPICS_AT_A_TIME):
@@ -283,7 +297,7 @@ class MetadataCache:
                     timeout_s=ROUND_TIMEOUT_S,
                     is_fallback=lambda answer: answer.stale,
                 )
-                self._take(response)
+                self._take(response, is_lookup=wanted is not None)
                 is_stale = is_stale or response.stale
         except StreamkeepError as error:
             self._log_failure(error)
@@ -294,7 +308,8 @@ class MetadataCache:
         if self._is_silent:
             self._is_silent = False
             _logger.info("the coordinators are responding again")
-        self._refresh_later(RETRY_INTERVAL_S if is_stale else REFRESH_INTERVAL_S)
+        if is_stale or wanted is None or self._periodic is None:  # lookups must not postpone the refresh
+            self._refresh_later(RETRY_INTERVAL_S if is_stale else REFRESH_INTERVAL_S)
         return None
 
     def _log_last_failure(self) -> None:
@@ -309,7 +324,10 @@ class MetadataCache:
             self._is_silent = True
             _logger.warning("metadata could not be refreshed, will keep retrying: %s", error)
 
-    def _take(self, response: GetMetadataResponse) -> None:
+    def _take(self, response: GetMetadataResponse, *, is_lookup: bool) -> None:
+        view = self.view
+        cluster = view.cluster_epoch, dict(view.addresses)
+        is_new = is_lookup and not any(each.name in view.topics for each in response.topics)
         if response.stale and not self.view.stale:
             _logger.warning("the reachable coordinators have no quorum: metadata may be stale")
         elif self.view.stale and not response.stale:
@@ -317,17 +335,20 @@ class MetadataCache:
         for name in self.view.apply(response):
             if name not in self.view.topics:
                 self._names.pop(name, None)
-        self._notify()
+        self._notify(only_new_topics=is_new and cluster == (view.cluster_epoch, view.addresses))
+        if is_lookup and cluster[0] and cluster[0] != view.cluster_epoch:
+            self.refresh_soon()  # a forced recovery may have changed every topic
 
     def _refresh_later(self, wait_s: float) -> None:
         if self._periodic is not None:
             self._periodic.cancel()
         self._periodic = asyncio.get_running_loop().call_later(wait_s, self.refresh_soon)
 
-    def _notify(self) -> None:
+    def _notify(self, *, only_new_topics: bool = False) -> None:
         self._is_notifying = False
-        for listener in list(self._listeners):
-            listener()
+        for listener, wants_new_topics in list(self._listeners.items()):
+            if wants_new_topics or not only_new_topics:
+                listener()
 
     @staticmethod
     def _end_round(

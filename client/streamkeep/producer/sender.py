@@ -82,7 +82,7 @@ class Sender:
         self.identity = ProducerIdentity(options.transactional_id)
         self._stuck = DelayWarning()
         self._sweeping = start_task(self._sweep(), name="streamkeep-producer-sweep")
-        client.metadata.watch(self._follow_leaders)
+        client.metadata.watch(self._follow_leaders, new_topics=False)
 
     # --- called by the producer ---
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+from unittest.mock import patch
 
 import pytest
 
@@ -12,6 +13,7 @@ from streamkeep.client import parse_bootstrap
 from streamkeep.consumer.starts import Start
 from streamkeep.coordinators import Target
 from streamkeep.errors import ClosedError, NotACoordinatorError, TimedOutError, UnavailableError
+from streamkeep.metadata_cache import REFRESH_INTERVAL_S
 from streamkeep_common.methods import GET_METADATA
 from streamkeep_proto.v1.coordinator_pb2 import GetMetadataRequest
 from tests.unit.sdk.world import World, in_world
@@ -300,3 +302,19 @@ def test_options_that_make_no_sense_are_refused() -> None:
             Producer(client, **options)
     with pytest.raises(ValueError, match="reset"):
         Consumer(client, reset="never")  # type: ignore[arg-type]
+
+
+def test_a_lookup_asks_only_for_the_new_topic_and_does_not_postpone_the_refresh_of_all() -> None:
+    async def story(world: World) -> None:
+        names = [f"t{number}" for number in range(8)]
+        for name in names:
+            world.cluster.create_topic(name)
+        async with world.client() as client:
+            with patch.object(client.coordinators, "ask", wraps=client.coordinators.ask) as ask:
+                for name in names:
+                    await client.metadata.topic(name, timeout_s=10)
+                    await client.clock.sleep(REFRESH_INTERVAL_S / 6.5)
+            asked = [list(each.args[2].names) for each in ask.call_args_list]
+        assert asked == [*([name] for name in names[:7]), names[:7], names[7:]]
+
+    in_world(story)
