@@ -116,7 +116,9 @@ class Group:
     """The state of one group, whatever its protocol. A group may consist of committed offsets only."""
 
     __slots__ = (
+        "classic_bytes",
         "classic_members",
+        "classic_protocols",
         "holders",
         "instances",
         "members",
@@ -134,6 +136,9 @@ class Group:
         self.record = GroupRecord()
         self.members: dict[str, Member] = {}
         self.classic_members: dict[str, ClassicMember] = {}
+        self.classic_bytes = 0
+        self.classic_protocols: dict[str, int] = {}
+        """How many of the classic members support each protocol."""
         self.instances: dict[str, str] = {}
         """Member ids of static members by instance id."""
         self.holders: dict[Partition, str] = {}
@@ -272,12 +277,21 @@ class Group:
         member = self.classic_members.get(member_id)
         if member is not None and self.instances.get(member.about.instance_id) == member_id:
             del self.instances[member.about.instance_id]
+        if member is not None:
+            self._count_classic(member, -1)
         if about is None:
             self.classic_members.pop(member_id, None)
             return
-        self.classic_members[member_id] = ClassicMember(member_id, about)
+        member = self.classic_members[member_id] = ClassicMember(member_id, about)
+        self._count_classic(member, 1)
         if about.instance_id:
             self.instances[about.instance_id] = member_id
+
+    def _count_classic(self, member: ClassicMember, sign: int) -> None:
+        self.classic_bytes += sign * member.size_bytes
+        for name in dict.fromkeys(member.protocol_names):
+            if count := self.classic_protocols.pop(name, 0) + sign:
+                self.classic_protocols[name] = count
 
     def _free(self, member: Member) -> None:
         for partition in member.held:

@@ -7,7 +7,7 @@ import pytest
 
 from streamkeep_broker.groups import consumer_protocol, offsets
 from streamkeep_broker.groups.classic import machine as machine_module
-from streamkeep_broker.groups.classic.machine import GATHER_AT_MOST_S, GATHER_S, ClassicGroup, Now
+from streamkeep_broker.groups.classic.machine import GATHER_S, REGATHER_AT_MOST_S, ClassicGroup, Now
 from streamkeep_broker.groups.classic.requests import (
     Identity,
     IllegalGenerationError,
@@ -186,12 +186,36 @@ def test_members_that_start_together_share_the_first_generation(pair):
 def test_a_steady_stream_of_arrivals_delays_the_first_generation_only_so_long(world):
     first = Member(world, "first")
     first.join()
-    for number in range(100):
+    for number in range(300):
         world.wait(GATHER_S * 0.9)
         if first.joined:
             break
         Member(world, f"m{number}").join()
-    assert GATHER_AT_MOST_S <= world.now_s < GATHER_AT_MOST_S + GATHER_S
+    assert REBALANCE_S <= world.now_s < REBALANCE_S + GATHER_S
+
+
+def test_a_large_group_that_starts_in_waves_forms_one_generation(world):
+    members = []
+    for wave in range(4):
+        for number in range(100):
+            members.append(Member(world, f"m{wave}-{number}"))
+            members[-1].join()
+        world.wait(2)
+    world.wait(1.1)
+    assert {each.generation for each in members} == {1}
+
+
+def test_newcomers_to_a_large_running_group_share_a_generation_but_delay_it_only_so_long(world):
+    members = world.stable(*(Member(world, f"old{number}") for number in range(10)))
+    began_s = world.now_s
+    Member(world, "first").join()
+    for each in members:
+        each.join()
+    while not members[0].joined:
+        Member(world, f"new{world.now_s}").join()
+        world.wait(GATHER_S * 0.9)
+    assert members[0].generation == 2
+    assert REGATHER_AT_MOST_S <= world.now_s - began_s < REGATHER_AT_MOST_S + GATHER_S
 
 
 def test_followers_wait_for_the_leaders_assignment_and_get_an_empty_one_if_omitted(world, pair):

@@ -141,7 +141,7 @@ class ClassicGroups:
     def _advance(self, machine: ClassicGroup) -> None:
         """End the group's join phase if all members have joined.
 
-        If the group is still in its initial rebalance delay, set a timer to try again when the delay ends.
+        If the group is still in its rebalance delay, set a timer to try again when the delay ends.
         """
         if timer := self._timers.pop(machine.name, None):
             timer.cancel()

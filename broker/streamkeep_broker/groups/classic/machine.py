@@ -60,11 +60,18 @@ from streamkeep_proto.v1.group_records_pb2 import (
 from streamkeep_proto.v1.groups_pb2 import CLOSED_BY_PROGRAM, MISSED_REBALANCE, SILENT, Departure, LeaveReason
 
 GATHER_S = 0.3
-"""How long a group that was empty waits after each new member before it starts a generation.
+"""How long a group that was empty waits after its first member before it starts a generation.
 
 Clients tend to start together, so this saves rebalances, like Kafka's `group.initial.rebalance.delay.ms`.
+Each new member restarts the wait, up to the rebalance timeout. The wait grows with the group, as the cost of
+a rebalance does: by GATHER_S for every CROWD members, up to LONGEST_GATHER_S.
 """
-GATHER_AT_MOST_S = 3.0
+LONGEST_GATHER_S = 3.0
+CROWD = 10
+REGATHER_AT_MOST_S = 10.0
+"""A running group of more than CROWD members also waits GATHER_S after each new one, but only this long in
+all, because its members may have stopped consuming. Otherwise each newcomer would make all others join again.
+"""
 MAX_REASON = 255
 
 _DEPARTURES = {
@@ -106,7 +113,9 @@ class ClassicGroup:
         self.phase_started_s = now_s
         """When the wait for JoinGroup or SyncGroup requests began."""
         self.gathers_until_s: float | None = None
-        """The end of the initial rebalance delay, while a group that was empty waits for more members."""
+        """The end of the rebalance delay, while the group waits for more members."""
+        self._is_forming = False
+        """Whether the group was empty when its current join phase began."""
         self._joining: dict[str, JoinReply] = {}
         self._syncing: dict[str, SyncReply] = {}
         self._unsynced: set[str] = set()
@@ -195,20 +204,22 @@ class ClassicGroup:
         return self._find(Identity(request.member_id, request.about.instance_id))
 
     def _check_fits(self, request: Join, previous: ClassicMember | None) -> None:
-        others = [each for each in self._members.values() if each is not previous]
+        others = len(self._members) - (previous is not None)
+        own_names, own_bytes = ((), 0) if previous is None else (previous.protocol_names, previous.size_bytes)
         protocol_type = self.group.record.protocol_type
         if self._members and request.protocol_type != protocol_type:
             raise InconsistentGroupProtocolError(
                 f"group {self.name} uses protocol type {protocol_type!r}, not {request.protocol_type!r}"
             )
         names = {each.name for each in request.about.protocols}
-        if not names.intersection(*(each.protocol_names for each in others)):
+        supporters = self.group.classic_protocols
+        if not any(supporters.get(name, 0) - (name in own_names) == others for name in names):
             raise InconsistentGroupProtocolError(
                 f"none of the protocols {sorted(names)} is supported by all members of group {self.name}"
             )
-        if len(others) >= MAX_GROUP_MEMBERS:
+        if others >= MAX_GROUP_MEMBERS:
             raise GroupFullError(f"group {self.name} already has the maximum of {MAX_GROUP_MEMBERS} members")
-        if sum(each.size_bytes for each in others) + request.about.ByteSize() > MAX_GROUP_BYTES:
+        if self.group.classic_bytes - own_bytes + request.about.ByteSize() > MAX_GROUP_BYTES:
             raise GroupFullError(
                 f"the metadata of the members of group {self.name} would exceed {MAX_GROUP_BYTES} bytes; "
                 "use fewer members or smaller subscriptions"
@@ -272,10 +283,22 @@ class ClassicGroup:
         self._write_member(member, previous, record)
         if state != CLASSIC_PREPARING_REBALANCE:
             self._begin_join_phase(now)
-        if was_empty or (previous is None and self.gathers_until_s is not None):
-            self.gathers_until_s = min(now.s + GATHER_S, self.phase_started_s + GATHER_AT_MOST_S)
+            self._is_forming = was_empty
+        if previous is None:
+            self._gather(member, now)
         if earlier := self._joining.pop(member.member_id, None):
             earlier(RebalanceInProgressError(f"{member.member_id} has sent a newer JoinGroup request"))
+
+    def _gather(self, newcomer: ClassicMember, now: Now) -> None:
+        """Delay the next generation, in case more members are about to join."""
+        others, longest_s = len(self._members) - 1, newcomer.about.rebalance_timeout_ms / 1000
+        if self._is_forming:
+            wait_s = min(GATHER_S * (1 + others // CROWD), LONGEST_GATHER_S)
+        elif others >= CROWD:
+            wait_s, longest_s = GATHER_S, min(longest_s, REGATHER_AT_MOST_S)
+        else:
+            return
+        self.gathers_until_s = min(now.s + wait_s, self.phase_started_s + longest_s)
 
     def _write_member(
         self, member: ClassicMember, previous: ClassicMember | None, record: GroupRecord
@@ -303,7 +326,7 @@ class ClassicGroup:
         return record
 
     def _begin_join_phase(self, now: Now) -> None:
-        self.phase_started_s = now.s
+        self.phase_started_s, self._is_forming = now.s, False
         self._unsynced.clear()
         syncing, self._syncing = self._syncing, {}
         for member_id, reply in syncing.items():
