@@ -2,7 +2,7 @@
 
 Each partition's leader decides what to propose and how to handle the outcome. All partitions share one call,
 and only one call is in flight. Lagging replicas are detected every CHECK_INTERVAL_S; replicas that may join
-the ISR are proposed immediately.
+the ISR are proposed immediately. An idle partition is not checked until something happens to it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from streamkeep_broker.replication.coordinator_calls import (
@@ -75,7 +76,6 @@ class IsrProposer:
 
     def __init__(
         self,
-        partitions: Iterable[Partition],
         *,
         broker_id: int,
         coordinator: ActiveCoordinator,
@@ -83,7 +83,7 @@ class IsrProposer:
         rng: random.Random,
         on_failed: Callable[[int], None],
     ) -> None:
-        self._partitions = partitions
+        self._watched: dict[Partition, None] = {}
         self._broker_id = broker_id
         self._coordinator = coordinator
         self._clock = clock
@@ -100,6 +100,10 @@ class IsrProposer:
     async def stop(self) -> None:
         """Stop sending proposals. The outcome of a call in flight remains unknown."""
         await self._loop.stop()
+
+    def watch(self, partition: Partition) -> None:
+        """Check the partition periodically, until it is idle. Call this when its leadership changes."""
+        self._watched[partition] = None
 
     def due(self, partition: Partition) -> None:
         """Schedule an ISR change proposal for the partition, unless its last proposal was just rejected."""
@@ -123,10 +127,12 @@ class IsrProposer:
     async def _check(self) -> None:
         self._next_check_at = self._clock.monotonic() + CHECK_INTERVAL_S
         self._refused_at.clear()
-        for number, partition in enumerate(list(self._partitions), start=1):
+        for number, partition in enumerate(list(self._watched), start=1):
             leadership = partition.leadership
             if leadership is not None and leadership.wanted_isr(self._clock.monotonic()) is not None:
                 self._due[partition] = None
+            elif leadership is None or leadership.rest(partial(self.watch, partition)):
+                del self._watched[partition]
             if number % PARTITIONS_PER_TURN == 0:
                 await asyncio.sleep(0)
 

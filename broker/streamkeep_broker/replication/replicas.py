@@ -98,13 +98,13 @@ class Replicas:
             on_failure=self._on_failure,
         )
         self.proposer = IsrProposer(
-            self.partitions,
             broker_id=settings.id,
             coordinator=coordinator,
             clock=clock,
             rng=rng,
             on_failed=observer.isr_updates_failed,
         )
+        self.partitions.on_leadership.append(self.proposer.watch)
 
     def start(self) -> None:
         """Start sending ISR changes and reports on damaged replicas to the coordinator."""

@@ -126,6 +126,11 @@ class IsrChanges:
         """The replicas outside the committed ISR that the high watermark waits for."""
         return self.additions + self._held_for
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether no proposal is in flight or in doubt, and no replica is about to join."""
+        return not (self.in_flight or self._unsettled or self.awaited)
+
     def commit(self, committed: Sequence[int], partition_epoch: int) -> None:
         """Adopt the committed ISR from the metadata. A higher partition epoch discards pending proposals."""
         assert partition_epoch >= self.partition_epoch, "partition epochs never go back"

@@ -112,6 +112,8 @@ class Leadership:
         self._announced_log_start = log.log_start_offset
         """The log start offset that was last announced to followers and readers."""
         self._failure: StorageFailedError | None = None
+        self._rest: tuple[int, Callable[[], None]] | None = None
+        """While the partition is idle: the log end offset that all followers have, and whom to wake."""
         self._isr = IsrChanges(image.leader, image.isr, image.partition_epoch)
         self._followers = Followers(image.leader, since_s=clock.monotonic())
         self._followers.update(_directories(image), brokers)
@@ -138,6 +140,7 @@ class Leadership:
     def update(self, image: PartitionImage, brokers: Mapping[int, BrokerImage]) -> None:
         """Apply newer metadata of the partition within the same leader epoch."""
         assert image.leader_epoch == self.leader_epoch
+        self._wake()
         joined = [each for each in image.isr if each not in self._isr.committed]
         self._image = image
         self._isr.commit(image.isr, image.partition_epoch)
@@ -239,6 +242,7 @@ class Leadership:
         """
         if not frames:
             return
+        self._wake()
         if self._lacks_replicas():
             raise NotEnoughReplicasError(self._describe_isr_shortage())
         log = self._log
@@ -319,6 +323,8 @@ class Leadership:
 
     def advance(self) -> None:
         """Advance the high watermark, complete the appends that it has reached, and notify readers."""
+        if self._rest is not None and self._rest[0] != self._log.log_end_offset:
+            self._wake()
         moved = self._raise_watermark() or self._announced_log_start != self._log.log_start_offset
         self._announced_log_start = self._log.log_start_offset
         self._waiters.release(self._log.high_watermark, self._log.log_start_offset)
@@ -396,6 +402,7 @@ class Leadership:
 
         The offsets in the subscription request count as the follower's first acknowledgement.
         """
+        self._wake()
         log = self._log
         self._followers.add(
             subscription,
@@ -520,6 +527,29 @@ class Leadership:
         return [
             InSyncMember(broker_id=each, broker_epoch=self._followers.broker_epoch(each)) for each in wanted
         ]
+
+    def rest(self, on_wake: Callable[[], None]) -> bool:
+        """Return whether the partition is idle, so that `wanted_isr` need not be called until `on_wake` is.
+
+        It is idle if no ISR change is under way, all in-sync followers have the whole log, and no other
+        follower is subscribed. Time alone cannot change its ISR then.
+        """
+        end, committed = self._log.log_end_offset, self._isr.committed
+        is_idle = self._isr.is_settled and not self._image.is_moving
+        is_idle = is_idle and all(
+            each.live and each.acknowledged_end == end if each.broker_id in committed else not each.follows
+            for each in self._followers.candidates(self._log.settings.durability)
+        )
+        self._rest = (end, on_wake) if is_idle else None
+        return is_idle
+
+    def _wake(self) -> None:
+        """End the rest. The followers were caught up until now, so their lag begins now."""
+        if self._rest is not None:
+            (end, on_wake), self._rest = self._rest, None
+            durability = self._log.settings.durability
+            self._followers.note_caught_up(durability, leader_end=end, now_s=self._clock.monotonic())
+            on_wake()
 
     def isr_proposed(self, members: list[InSyncMember]) -> None:
         """Record that this ISR is about to be proposed. The high watermark now waits for its new members."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from streamkeep_broker.replication.leading.isr_changes import HOLD_S
-from tests.unit.broker.replication.led import Follower, Led, Pending, image, led
+from tests.unit.broker.replication.led import LAG_MS, Follower, Led, Pending, image, led
 
 
 def test_replicas_that_a_reassignment_adds_are_not_asked_for_yet() -> None:
@@ -199,3 +199,42 @@ def test_nobody_is_waited_for_any_longer_though_nobody_looks() -> None:
     world.clock.now_s += HOLD_S
     world.acknowledge(two, 2)
     assert pending.is_acknowledged
+
+
+def resting() -> tuple[Led, list[Follower], list[None]]:
+    world, woken = led(), []
+    followers = [world.follow(2), world.follow(3)]
+    assert world.wanted() is None
+    assert world.leadership.rest(lambda: woken.append(None))
+    return world, followers, woken
+
+
+def test_the_lag_of_an_idle_partitions_followers_begins_with_the_next_write() -> None:
+    world, (two, _), woken = resting()
+    world.clock.now_s += 3600
+    world.append()
+    world.flush()
+    world.acknowledge(two, 1)
+    assert len(woken) == 1
+    assert world.wanted() is None
+    assert not world.leadership.rest(lambda: None)
+    world.clock.now_s += LAG_MS / 1000 + 1
+    assert world.wanted() == [1, 2]
+
+
+def test_new_metadata_and_a_new_subscription_wake_an_idle_partition() -> None:
+    world, _, woken = resting()
+    world.apply(image(partition_epoch=2))
+    assert len(woken) == 1
+    world, _, woken = resting()
+    world.follow(3)
+    assert len(woken) == 1
+
+
+def test_a_partition_rests_while_a_replica_is_down_but_not_while_one_is_joining_or_missing() -> None:
+    world = led(isr=(1, 2))
+    assert not world.leadership.rest(lambda: None)
+    world.follow(2)
+    assert world.leadership.rest(lambda: None)
+    world.follow(3)
+    assert not world.leadership.rest(lambda: None)
