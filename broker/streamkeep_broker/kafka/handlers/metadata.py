@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Container, Iterable, Mapping
-from typing import Final
+from collections.abc import Callable, Container, Iterable, Mapping
+from functools import lru_cache, partial
+from typing import Final, cast
 
+from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.endpoints import endpoints
 from streamkeep_broker.kafka.handlers.topics import create_missing_topics, invalid_name
@@ -34,9 +36,16 @@ from streamkeep_common.image import ClusterImage, PartitionImage, TopicImage
 PARTITIONS_PER_TURN: Final = 1_000
 """How many partitions a Metadata request describes, in a few milliseconds, before other tasks get to run."""
 
+CACHED_ENCODINGS: Final = 4
+"""For how many versions of the response, or sets of reachable brokers, the encoded topics are kept."""
+
 
 class MetadataHandlers(Handlers):
     """Describes brokers and topics. The live broker with the lowest id is reported as the controller."""
+
+    def __init__(self, broker: BrokerServices) -> None:
+        super().__init__(broker)
+        self._encoded_topics = lru_cache(CACHED_ENCODINGS)(_EncodedTopics)
 
     @handles(METADATA, access=Access([(DESCRIBE, TOPIC)], "A listing of all topics omits the others."))
     async def metadata(self, request: MetadataRequest, call: Call) -> MetadataResponse:
@@ -49,6 +58,9 @@ class MetadataHandlers(Handlers):
         else:
             wanted = dict.fromkeys(map(_name_or_id, request.topics))
             found = (_find_topic(image, each, not_created, call) for each in wanted)
+        encoder = self._encoded_topics(call.version, frozenset(brokers))
+        encoder.forget_deleted(image)
+        is_wanted = request.include_topic_authorized_operations
         return MetadataResponse(
             brokers=[
                 MetadataResponseBroker(node_id=broker_id, host=host, port=port, rack=rack)
@@ -56,7 +68,9 @@ class MetadataHandlers(Handlers):
             ],
             cluster_id=image.cluster_id,
             controller_id=min(brokers, default=-1),
-            topics=await _encode_topics(found, brokers, request, call),
+            topics=await encoder.encode(
+                found, partial(call.authorized_operations, TOPIC, is_wanted=is_wanted)
+            ),
             cluster_authorized_operations=call.authorized_operations(
                 CLUSTER, is_wanted=request.include_cluster_authorized_operations
             ),
@@ -117,35 +131,58 @@ def _find_topic(
     return MetadataResponseTopic(error_code=error, name=wanted)
 
 
-async def _encode_topics(
-    found: Iterable[TopicImage | MetadataResponseTopic],
-    reachable: Container[int],
-    request: MetadataRequest,
-    call: Call,
-) -> list[MetadataResponseTopic]:
-    encoded, partitions = [], 0
-    for each in found:
-        topic = _describe_topic(each, reachable, request, call) if isinstance(each, TopicImage) else each
-        encoded.append(encode_ahead(METADATA, call.version, topic))
-        partitions += max(len(topic.partitions), 1)
-        if partitions >= PARTITIONS_PER_TURN:
-            partitions = 0
-            await asyncio.sleep(0)
-    return encoded
+class _EncodedTopics:
+    """Encodes topics for one version of the response and one set of reachable brokers, and keeps the results.
 
+    A topic's image is immutable, so an encoding is valid for as long as the cluster has that same object.
+    """
 
-def _describe_topic(
-    topic: TopicImage, reachable: Container[int], request: MetadataRequest, call: Call
-) -> MetadataResponseTopic:
-    return MetadataResponseTopic(
-        name=topic.name,
-        topic_id=topic.topic_id,
-        is_internal=topic.internal,
-        partitions=[_describe_partition(each, reachable) for each in topic.partitions],
-        topic_authorized_operations=call.authorized_operations(
-            TOPIC, topic.name, is_wanted=request.include_topic_authorized_operations
-        ),
-    )
+    def __init__(self, version: int, reachable: Container[int]) -> None:
+        self._version = version
+        self._reachable = reachable
+        self._cached: dict[bytes, tuple[TopicImage, int, MetadataResponseTopic]] = {}
+
+    def forget_deleted(self, image: ClusterImage) -> None:
+        """Drop the deleted topics, once there are enough of them to be worth a scan."""
+        if len(self._cached) > 1.1 * len(image.topics):
+            self._cached = {key: each for key, each in self._cached.items() if key in image.topics}
+
+    async def encode(
+        self, found: Iterable[TopicImage | MetadataResponseTopic], operations: Callable[[str], int]
+    ) -> list[MetadataResponseTopic]:
+        """Return the encoded topics. `operations` returns the client's authorized operations on one."""
+        encoded, work = [], 0
+        for each in found:
+            if isinstance(each, TopicImage):
+                allowed, cached = operations(each.name), self._cached.get(each.topic_id)
+                if cached is None or cached[0] is not each or cached[1] != allowed:
+                    cached = self._cached[each.topic_id] = each, allowed, await self._encode(each, allowed)
+                    work += len(each.partitions)
+                encoded.append(cached[2])
+            else:
+                encoded.append(encode_ahead(METADATA, self._version, each))
+            work += 1
+            if work >= PARTITIONS_PER_TURN:
+                work = 0
+                await asyncio.sleep(0)
+        return encoded
+
+    async def _encode(self, topic: TopicImage, operations: int) -> MetadataResponseTopic:
+        partitions = []
+        for number, each in enumerate(topic.partitions, start=1):
+            partitions.append(
+                encode_ahead(METADATA, self._version, _describe_partition(each, self._reachable))
+            )
+            if number % PARTITIONS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        described = MetadataResponseTopic(
+            name=topic.name,
+            topic_id=topic.topic_id,
+            is_internal=topic.internal,
+            partitions=partitions,
+            topic_authorized_operations=operations,
+        )
+        return cast(MetadataResponseTopic, encode_ahead(METADATA, self._version, described))
 
 
 def _describe_partition(partition: PartitionImage, reachable: Container[int]) -> MetadataResponsePartition:

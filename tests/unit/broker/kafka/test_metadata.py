@@ -1,8 +1,11 @@
 """ApiVersions, Metadata and DescribeCluster, as clients see them."""
 
+from unittest.mock import Mock
+
 import pytest
 from confluent_kafka.admin import AdminClient
 
+from streamkeep_broker.kafka.handlers import metadata as handler
 from streamkeep_broker.kafka.registry import ADVERTISED
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, ApiVersionsRequest
@@ -93,3 +96,18 @@ async def test_a_client_that_expects_a_controller_is_told_that_this_is_a_broker(
     response = await client.call(DESCRIBE_CLUSTER, DescribeClusterRequest(endpoint_type=2))
 
     assert response.error_code == ErrorCode.MISMATCHED_ENDPOINT_TYPE
+
+
+async def test_a_listing_encodes_only_the_topics_that_changed(cluster, client, monkeypatch):
+    everything = MetadataRequest(topics=None)
+    before = await client.call(METADATA, everything)
+    describe = Mock(wraps=handler._describe_partition)
+    monkeypatch.setattr(handler, "_describe_partition", describe)
+
+    assert (await client.call(METADATA, everything)).topics == before.topics
+    assert describe.call_count == 0
+    cluster.create_topic("later", partitions=2)
+    after = await client.call(METADATA, everything)
+
+    assert {each.name for each in after.topics} == {"later", *(each.name for each in before.topics)}
+    assert describe.call_count == 2
