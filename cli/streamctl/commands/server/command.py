@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Collection
 from pathlib import Path
 
 import click
@@ -29,8 +30,33 @@ def _option(setting: Setting) -> click.Option:
     )
 
 
+class _RunCommand(click.Command):
+    """Also takes the flags of a section, such as `--listeners.outside.listen`, and passes them on unchanged.
+
+    They cannot be declared, because the operator chooses the middle part. The server checks them.
+    """
+
+    sections: Collection[str] = ()
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        declared, passed_on = [], []
+        words = iter(args)
+        for word in words:
+            if not word.startswith(tuple(f"--{each}." for each in self.sections)):
+                declared.append(word)
+            elif "=" in word:
+                passed_on.append(word)
+            elif (value := next(words, "--")).startswith("--"):
+                ctx.fail(f"Option '{word}' requires an argument.")
+            else:
+                passed_on.append(f"{word}={value}")
+        rest = super().parse_args(ctx, declared)
+        ctx.params["section_flags"] = passed_on
+        return rest
+
+
 def _run_command(module: str, table: SettingsTable) -> click.Command:
-    def run(config: Path | None, **values: str | None) -> None:
+    def run(config: Path | None, section_flags: list[str], **values: str | None) -> None:
         if (problem := missing_server_extra()) is not None:
             raise CommandError(problem)
         arguments = [sys.executable, "-P", "-m", module]  # -P: never import from the current directory
@@ -40,6 +66,7 @@ def _run_command(module: str, table: SettingsTable) -> click.Command:
             value = values[setting.name]
             if value is not None:
                 arguments.append(f"{setting.flag}={value}")
+        arguments += section_flags
         os.execv(sys.executable, arguments)  # noqa: S606 - no shell, our own interpreter
 
     config = click.Option(
@@ -47,12 +74,15 @@ def _run_command(module: str, table: SettingsTable) -> click.Command:
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
         help=f"TOML file with a [{table.scope}] section of settings.",
     )
-    return click.Command(
+    command = _RunCommand(
         "run",
         callback=run,
         params=[config, *map(_option, table)],
         help=f"Run a {table.scope} until SIGTERM. Flags override the environment, which overrides the file.",
+        epilog="Add a listener with flags such as --listeners.NAME.listen HOST:PORT.",
     )
+    command.sections = table.sections
+    return command
 
 
 @click.group(cls=NounGroup)
