@@ -1088,6 +1088,7 @@ class Admin:
         replicas: Mapping[AnyTopicPartition, Sequence[int]],
         *,
         directory_ids: Mapping[AnyTopicPartition, Sequence[bytes]] | None = None,
+        rate_bytes: int = 0,
         validate_only: bool = False,
     ) -> Answers[TopicPartition, ReassignmentOutcome]:
         """Assign each partition to a list of broker ids, with the preferred leader first. Old replicas are
@@ -1096,6 +1097,9 @@ class Admin:
         `directory_ids` selects a log directory for each replica; b"" means any. The result has one outcome
         for each partition, with its `error`. It omits partitions that already have these replicas or are
         moving to them. After an automatic retry, that can include moves that this call started.
+
+        `rate_bytes` limits the bytes per second at which each new replica catches up, if it is over 16 MiB
+        behind. New writes do not count, and the limit ends with the move. It needs feature level 11.
         """
         targets = [
             PartitionTarget(
@@ -1108,7 +1112,7 @@ class Admin:
         ]
 
         async def reassign(some: Sequence[PartitionTarget]) -> Iterable[ReassignmentOutcome]:
-            plan = ReassignPartitionsRequest(explicit=ExplicitPlan(partitions=some))
+            plan = ReassignPartitionsRequest(explicit=ExplicitPlan(partitions=some, rate_bytes=rate_bytes))
             return await self._reassign(plan, validate_only=validate_only)
 
         return by_partition(

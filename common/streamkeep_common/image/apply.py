@@ -216,6 +216,7 @@ def _image(draft: TopicDraft, record: PartitionRecord) -> PartitionImage:
         adding_replicas=_shared(tuple(record.adding_replicas)),
         removing_replicas=_shared(tuple(record.removing_replicas)),
         last_members=_shared(tuple(record.last_members)),
+        move_rate_bytes=record.move_rate_bytes,
     )
 
 
@@ -274,6 +275,7 @@ def _set_leader_and_isr(
             before.adding_replicas,
             before.removing_replicas,
             last_members,
+            before.move_rate_bytes,
         )
     )
 

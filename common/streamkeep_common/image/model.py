@@ -48,6 +48,7 @@ class PartitionImage(NamedTuple):
     adding_replicas: tuple[int, ...] = ()
     removing_replicas: tuple[int, ...] = ()
     last_members: tuple[int, ...] = ()
+    move_rate_bytes: int = 0
 
     @property
     def leader_and_isr(self) -> LeaderAndIsr:

@@ -63,6 +63,7 @@ def to_partition_record(partition: PartitionImage) -> PartitionRecord:
         adding_replicas=partition.adding_replicas,
         removing_replicas=partition.removing_replicas,
         last_members=partition.last_members,
+        move_rate_bytes=partition.move_rate_bytes,
     )
 
 

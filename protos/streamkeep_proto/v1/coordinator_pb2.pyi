@@ -1691,6 +1691,11 @@ class ExplicitPlan(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    RATE_BYTES_FIELD_NUMBER: _builtins.int
+    rate_bytes: _builtins.int
+    """The bytes per second at which each new replica catches up, in addition to new writes; 0 = no limit of its own.
+    Needs feature level 11.
+    """
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionTarget]:
         """Each partition may appear only once."""
@@ -1699,10 +1704,11 @@ class ExplicitPlan(_message.Message):
         self,
         *,
         partitions: _abc.Iterable[Global___PartitionTarget] | None = ...,
+        rate_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "rate_bytes", b"rate_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

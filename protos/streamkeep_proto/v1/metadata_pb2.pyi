@@ -667,6 +667,7 @@ class PartitionRecord(_message.Message):
     ADDING_REPLICAS_FIELD_NUMBER: _builtins.int
     REMOVING_REPLICAS_FIELD_NUMBER: _builtins.int
     LAST_MEMBERS_FIELD_NUMBER: _builtins.int
+    MOVE_RATE_BYTES_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The topic id, 16 bytes."""
     partition: _builtins.int
@@ -677,6 +678,10 @@ class PartitionRecord(_message.Message):
     """Starts at 1, and increases whenever the leader changes or restarts."""
     partition_epoch: _builtins.int
     """Increases with every change, starting at 1."""
+    move_rate_bytes: _builtins.int
+    """The bytes per second at which each of `adding_replicas` catches up; 0 = no limit of its own. From feature
+    level 11 on.
+    """
     @_builtins.property
     def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """Broker ids, the preferred leader first."""
@@ -722,10 +727,11 @@ class PartitionRecord(_message.Message):
         adding_replicas: _abc.Iterable[_builtins.int] | None = ...,
         removing_replicas: _abc.Iterable[_builtins.int] | None = ...,
         last_members: _abc.Iterable[_builtins.int] | None = ...,
+        move_rate_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "directory_ids", b"directory_ids", "elr", b"elr", "isr", b"isr", "last_members", b"last_members", "leader", b"leader", "leader_epoch", b"leader_epoch", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "directory_ids", b"directory_ids", "elr", b"elr", "isr", b"isr", "last_members", b"last_members", "leader", b"leader", "leader_epoch", b"leader_epoch", "move_rate_bytes", b"move_rate_bytes", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

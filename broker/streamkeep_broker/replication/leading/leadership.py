@@ -390,6 +390,10 @@ class Leadership:
         """Return whether the high watermark waits for this follower."""
         return follower_id in self._isr.committed or follower_id in self._isr.awaited
 
+    def move_rate_bytes(self, follower_id: int) -> int:
+        """Return the rate limit of the reassignment that is adding this follower, or -1 if there is none."""
+        return (follower_id in self._image.adding_replicas and self._image.move_rate_bytes) or -1
+
     def add_follower(
         self,
         subscription: Subscription,

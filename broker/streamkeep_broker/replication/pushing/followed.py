@@ -98,6 +98,11 @@ class FollowedPartition:
         """The topic's rate limit in bytes per second on the catch-up stream, or -1 if no limit applies."""
         return self.log.settings.catch_up_rate_bytes if self._hello.catch_up else -1
 
+    @property
+    def move_rate_bytes(self) -> int:
+        """The rate limit of the reassignment that adds this follower, on the catch-up stream, or -1."""
+        return self.leadership.move_rate_bytes(self.follower_id) if self._hello.catch_up else -1
+
     def bytes_after(self, offset: int) -> int:
         """Return the approximate size of the log after `offset`."""
         return bytes_after(self.log.segments, offset, self._position)

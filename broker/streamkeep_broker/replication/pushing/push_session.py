@@ -71,6 +71,11 @@ class Source(Protocol):
         ...
 
     @property
+    def move_rate_bytes(self) -> int:
+        """Like `rate_bytes`, but new writes do not count against this limit."""
+        ...
+
+    @property
     def is_awaited(self) -> bool:
         """Whether the follower is in the ISR or about to join it. Such a follower is not throttled."""
         ...
@@ -149,7 +154,9 @@ class PushSubscription(StreamSubscription, Generic[S]):
         """The number of bytes to read from the log for the next message to the follower."""
         # A rate limit makes reads smaller, but they must keep up with producers, or the follower never
         # catches up.
-        paced_bytes = min(self._most_bytes, _chunk_bytes(self.source.rate_bytes))
+        paced_bytes = min(
+            self._most_bytes, *map(_chunk_bytes, (self.source.rate_bytes, self.source.move_rate_bytes))
+        )
         return max(paced_bytes, min(self.written_bytes, CHUNK_BYTES))
 
 
@@ -319,14 +326,16 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
     def _throttle(self, subscription: PushSubscription[S], size_bytes: int, now_s: float) -> None:
         """Count sent bytes against the rate limits. Replicas in the ISR or about to join it are exempt."""
         source = subscription.source
+        move_rate, gained_bytes = source.move_rate_bytes, 0
+        if (self._rate_bytes >= 0 or move_rate >= 0) and not source.is_awaited:
+            gained_bytes = self._gain(subscription, size_bytes)
         if self._rate_bytes >= 0:
-            gained_bytes = 0 if source.is_awaited else self._gain(subscription, size_bytes)
             self._paid_until_s = max(self._paid_until_s, now_s - LATE_S) + gained_bytes / self._rate_bytes
             self._all_throttled = self._paid_until_s > now_s
         rate = source.rate_bytes
-        if rate < 0 or source.is_awaited:
+        if (rate < 0 and move_rate < 0) or source.is_awaited:
             return
-        subscription.throttled_until_s = now_s + size_bytes / rate
+        subscription.throttled_until_s = now_s + max(size_bytes / rate, gained_bytes / move_rate)
         self._throttle_count += 1
         heappush(self._throttled, (subscription.throttled_until_s, self._throttle_count, subscription))
 

@@ -26,6 +26,7 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.image import ClusterImage, PartitionImage, TopicImage
+from streamkeep_common.image.features import MOVE_RATE_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_MOVES_PER_REQUEST, MAX_REPLICATION_FACTOR
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import find_named_partition, find_topic
@@ -43,6 +44,7 @@ from streamkeep_coordinator.metadata.placement.reassign import (
     check_idle,
 )
 from streamkeep_coordinator.metadata.topic_settings import min_insync_replicas
+from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import (
     CancelPlan,
     EmptyBrokerPlan,
@@ -85,7 +87,9 @@ def _outcomes(
 ) -> Iterator[ReassignmentOutcome]:
     match request.WhichOneof("plan"):
         case "explicit":
-            return _carry_out(draft, image, ExplicitTargets(image, request.explicit))
+            if rate_bytes := request.explicit.rate_bytes:
+                check_level(image, MOVE_RATE_FEATURE_LEVEL, "a rate limit for moves")
+            return _carry_out(draft, image, ExplicitTargets(image, request.explicit), rate_bytes)
         case "empty_broker":
             return _carry_out(draft, image, EmptyBrokerTargets(image, request.empty_broker))
         case "replication_factor":
@@ -105,14 +109,18 @@ def repair_racks(image: ClusterImage, *, name: str) -> Decision[ReassignPartitio
     return draft.decide(ReassignPartitionsResponse(outcomes=islice(outcomes, MAX_MOVES_PER_REQUEST)))
 
 
-def _carry_out(draft: Draft, image: ClusterImage, plan: Plan) -> Iterator[ReassignmentOutcome]:
+def _carry_out(
+    draft: Draft, image: ClusterImage, plan: Plan, rate_bytes: int = 0
+) -> Iterator[ReassignmentOutcome]:
     def move(topic: TopicImage, partition: PartitionImage) -> ReassignmentOutcome | None:
         target = plan.target(topic, partition)
         if target is None:
             return None
         check_idle(topic, partition)
         minimum = min_insync_replicas(topic)
-        draft.write(begin_reassignment(image, partition, target, min_insync_replicas=minimum))
+        draft.write(
+            begin_reassignment(image, partition, target, min_insync_replicas=minimum, rate_bytes=rate_bytes)
+        )
         return _outcome(topic, partition, target.replicas, brokers_to_copy(partition, target))
 
     return _each(image, plan.partitions(), move)

@@ -46,12 +46,18 @@ def brokers_to_copy(partition: PartitionImage, target: Placed) -> tuple[int, ...
 
 
 def begin_reassignment(
-    image: ClusterImage, partition: PartitionImage, target: Placed, *, min_insync_replicas: int
+    image: ClusterImage,
+    partition: PartitionImage,
+    target: Placed,
+    *,
+    min_insync_replicas: int,
+    rate_bytes: int = 0,
 ) -> MetadataRecord:
     """Return the record that starts a move to `target`, or completes it if nothing needs to be copied.
 
     The partition must not already be moving. Raises InvalidReplicaAssignmentError if the move removes all
     in-sync replicas and adds none, or if a directory change would leave too few replicas in sync.
+    `rate_bytes` limits how fast each added replica catches up, until the move completes or is cancelled.
     """
     assert not partition.is_moving, "a reassignment is already in progress"
     removing = tuple(each for each in partition.replicas if each not in target.replicas)
@@ -63,6 +69,7 @@ def begin_reassignment(
         directory_ids=target.directory_ids + tuple(_directory(partition, each) for each in removing),
         adding_replicas=adding,
         removing_replicas=removing,
+        move_rate_bytes=rate_bytes if adding else 0,
     )
     _check_directories(partition, begun, changing, min_insync_replicas)
     after = _completed(begun) if begun.is_at_target else begun
@@ -119,6 +126,7 @@ def _only(partition: PartitionImage, replicas: Collection[int]) -> PartitionImag
         directory_ids=tuple(_directory(partition, each) for each in replicas),
         adding_replicas=(),
         removing_replicas=(),
+        move_rate_bytes=0,
     )
 
 

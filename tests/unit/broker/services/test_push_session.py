@@ -19,6 +19,7 @@ class Source:
     def __init__(self, log_end_offset: int, rate_bytes: int = -1, *, awaited: bool = True) -> None:
         self.log_end_offset = log_end_offset
         self.rate_bytes = rate_bytes
+        self.move_rate_bytes = -1
         self.is_awaited = awaited
 
     def bytes_after(self, offset: int) -> int:
@@ -235,3 +236,13 @@ def test_a_number_in_use_is_refused_and_so_are_too_many(monkeypatch: pytest.Monk
     start(session, 2, Source(1))
     with pytest.raises(InvalidRequestError, match="at most 2"):
         start(session, 3, Source(1))
+
+
+@pytest.mark.parametrize(("written", "wait_s"), [(0, 2.0), (1, 0.0)])
+def test_the_rate_of_a_move_limits_its_backlog_but_not_new_writes(written: int, wait_s: float) -> None:
+    session, source = Session(100_000), Source(50, awaited=False)
+    source.move_rate_bytes = 500
+    subscription = start(session, 1, source)
+    source.log_end_offset += written
+    assert push_all(session, size=1000) == [1]
+    assert subscription.throttled_until_s == wait_s
