@@ -55,6 +55,12 @@ class TopicView:
         """The topic's id in the cluster where it was first created. Its mirrors have the same origin id."""
         return self.mirror.origin_id or self.topic_id
 
+    def branch_offset(self, number: int) -> int | None:
+        """Return the offset at which a partition stopped being a mirror, or None if it never was one. The
+        records before that offset were written in another cluster.
+        """
+        return next((each.offset for each in self.mirror.branches if each.partition == number), None)
+
     def partition(self, number: int) -> PartitionView:
         """Return a partition. Raises UnknownPartitionError if it does not exist."""
         if not 0 <= number < len(self.partitions):

@@ -160,6 +160,15 @@ class PlannedSink(BaseSink, Generic[EncodedT]):
         """Durably write `encoded`, which `encode` made from the records in the offset range `span`. If the
         sink writes files, each must appear whole or not at all."""
 
+    async def without_stored(self, span: Range, encoded: EncodedT) -> EncodedT:
+        """Return `encoded` without those of the records in `span` that the external system already has.
+
+        This is called before `store` for records that a mirror copied from another cluster. After a failover
+        the sink resumes at the restore point, but it may have stored later records from that cluster, in
+        other ranges. By default, those records are stored again.
+        """
+        return encoded
+
 
 class TransactionalSink(BaseSink):
     """A sink that writes exactly once to a system with transactions, by storing its offsets in that

@@ -6,9 +6,12 @@ from contextlib import ExitStack, closing, contextmanager
 import psycopg
 import pytest
 
+from streamkeep import Admin
 from streamkeep.connect import Refused
+from streamkeep.testing import Cluster
 from tests.connectors.postgres.capture import ITEMS, SLOT, Capture, details_of, eventually, fill
 from tests.connectors.postgres_server import Database, PostgresServer
+from tests.support.mirrors import mirror_once
 
 
 @contextmanager
@@ -145,3 +148,27 @@ async def test_the_server_can_be_restarted_under_a_reader(started, db):
         db.sql(fill(4, 4))
         await started.caught_up()
     assert started.history() == "r1 r2 c3 c4"
+
+
+async def test_after_a_failover_of_the_cluster_the_refusal_names_it_and_the_way_on(db):
+    with Cluster() as east, Cluster() as west:
+        capture = Capture(east, db)
+        await capture.run("drop table if exists items", ITEMS, fill(1, 2))
+        await mirror_once(east.bootstrap, west.bootstrap)
+        await capture.run(fill(3, 3), "delete from items where id = 1")
+        async with Admin(west.bootstrap) as admin:
+            report = await admin.failover("dr")
+        assert any("PostgreSQL" in each for each in report.warnings)
+        capture.cluster = west
+        with pytest.raises(Refused, match=r"a failover has moved.*connect run FILE on_lost_slot=snapshot"):
+            await capture.run(fill(4, 4))
+        capture.config["on_lost_slot"] = "snapshot"
+        await capture.run()
+        assert not capture.differences()
+        del capture.config["on_lost_slot"]
+        await eventually(lambda: db.sql(f"{SLOT} and not active"))
+        db.sql(fill(5, 5))
+        db.sql(f"select pg_replication_slot_advance('{db.value(SLOT)}', pg_current_wal_lsn())")
+        with pytest.raises(Refused, match="something else has read"):
+            await capture.run()
+        await capture.delete()

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
+from streamctl.ui.failures import CommandError
 
 from streamctl.commands.connect.definitions import load
 from streamkeep.connect import Context, Record, Refused, Rejected, Secret, Sink
@@ -167,6 +168,16 @@ def test_a_setting_that_an_error_asks_for_keeps_the_name_and_so_the_offsets(comm
     connector, *pairs = command.split()
     plain, mended, another = (load(connector, [*pairs, *more]).name for more in ([], [remedy], [other]))
     assert plain == mended != another
+
+
+def test_a_setting_after_a_file_replaces_one_of_its_config(tmp_path):
+    file = tmp_path / "shop.toml"
+    file.write_text('name = "shop"\nconnector = "postgres"\n[config]\ndsn = "host=db"\ntables = ["a"]\n')
+    changed = load(str(file), ["on_lost_slot=snapshot", "tables=b,c"])
+    assert changed.name == "shop"
+    assert changed.config == {"dsn": "host=db", "tables": ["b", "c"], "on_lost_slot": "snapshot"}
+    with pytest.raises(CommandError, match="'name' is not one"):
+        load(str(file), ["name=other"])
 
 
 def test_another_spelling_of_the_same_command_keeps_the_name():

@@ -127,10 +127,10 @@ def run(
     streamctl connect run shop.toml
     streamctl connect run --once files path=in/ topic=orders
 
-    Give either a TOML file that defines the connector, or a connector type and its settings. The connector
-    resumes from the offsets stored under its name. If you give neither a file nor name=NAME, the name is
-    derived from the settings and the current directory. The exit code is 1 if a task stops on a permanent
-    error.
+    Give either a TOML file that defines the connector, or a connector type and its settings. After a file,
+    SETTING=VALUE replaces a setting in its [config] table. The connector resumes from the offsets stored
+    under its name. If you give neither a file nor name=NAME, the name is derived from the settings and the
+    current directory. The exit code is 1 if a task stops on a permanent error.
     """
     from streamctl.commands.connect import definitions, running
 
@@ -189,21 +189,23 @@ def worker(
 
 @connect.command()
 @file_argument
+@pairs_argument
 @click.option(
     "--no-check", is_flag=True, help="Skip validation, for example if only the workers have its code."
 )
 @cluster_options
 @pass_invocation
 @_connectors()
-def apply(invocation: Invocation, /, *, target: str, no_check: bool) -> None:
+def apply(invocation: Invocation, /, *, target: str, pairs: tuple[str, ...], no_check: bool) -> None:
     """Create or update a connector from a definition file. An updated connector keeps its offsets.
 
-    The definition is stored in a topic, so write secrets as ${env:NAME} or ${file:PATH}.
+    SETTING=VALUE replaces a setting in the file's [config] table. The definition is stored in a topic, so
+    write secrets as ${env:NAME} or ${file:PATH}.
     """
     from streamctl.commands.connect import control, definitions
     from streamkeep.connect.settings.factory import Factory
 
-    definition = definitions.load(target, is_checked=not no_check)
+    definition = definitions.load(target, pairs, is_checked=not no_check)
     if not no_check:
         Factory(definition).check_storable()
     control.apply(invocation, definition)

@@ -8,6 +8,7 @@ import re
 import tomllib
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -26,12 +27,32 @@ def is_file(target: str) -> bool:
 def load(target: str, pairs: Sequence[str] = (), *, is_checked: bool = True) -> Definition:
     try:
         is_inline = not is_file(target) and (pairs or ":" in target or target in installed())
-        if pairs and not is_inline:
-            raise Refused("SETTING=VALUE can be used with a connector name, but not with a file")
-        definition = _from_pairs(target, pairs) if is_inline else read_definition(Path(target))
+        definition = _from_pairs(target, pairs) if is_inline else _from_file(Path(target), pairs)
         return Factory(definition).definition if is_checked else definition
     except Refused as error:
         raise CommandError(str(error), ExitCode.USAGE) from error
+
+
+def _from_file(path: Path, pairs: Sequence[str]) -> Definition:
+    """Read a definition file. `pairs` replace settings of its `config` table."""
+    definition = read_definition(path)
+    if not pairs:
+        return definition
+    own, config = settings_of(load_connector(definition.connector)), dict(definition.config)
+    for name, text in map(_split, pairs):
+        if name not in own:
+            raise Refused(
+                f"with a file, SETTING=VALUE replaces a setting of [config], and {name!r} is not one"
+            )
+        config[name] = _value(own[name], text)
+    return replace(definition, config=config)
+
+
+def _split(pair: str) -> tuple[str, str]:
+    name, equals, text = pair.partition("=")
+    if not equals:
+        raise Refused("settings are written as SETTING=VALUE")
+    return name, text
 
 
 def _from_pairs(connector: str, pairs: Sequence[str]) -> Definition:
@@ -39,10 +60,7 @@ def _from_pairs(connector: str, pairs: Sequence[str]) -> Definition:
     own, common = settings_of(kind), settings_of(Definition)
     config: dict[str, Any] = {}
     values: dict[str, Any] = {}
-    for pair in pairs:
-        name, equals, text = pair.partition("=")
-        if not equals:
-            raise Refused("settings are written as SETTING=VALUE")
+    for name, text in map(_split, pairs):
         if name in common and name not in own:
             values[name] = _value(common[name], text)
         else:

@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import quote, unquote
 
 from streamkeep.client import Client
-from streamkeep.compacted import load
+from streamkeep.compacted import Loader, load
 from streamkeep.connect.control.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC
 from streamkeep.connect.errors import Refused
 from streamkeep.offsets import Isolation
@@ -60,6 +60,19 @@ class OffsetStore:
         prefix = f"{self._id}/".encode()
         found = await load(self._client, self._partition, prefix=prefix, wait=wait, isolation=isolation)
         return {_parse_key(key): json.loads(value) for key, value in found.items()}
+
+    async def is_from_other_cluster(self) -> bool:
+        """Return whether a mirror copied the connector's offsets here, and it has stored none since."""
+        prefix = f"{self._id}/".encode()
+        keys: list[bytes | None] = []
+        topic = await self._client.metadata.topic(OFFSETS_TOPIC, timeout_s=self._client.request_timeout_s)
+        branch = topic.branch_offset(self._partition.partition)
+        if branch is None:
+            return False
+        async with Loader(self._client, lambda batch: keys.extend(batch.keys or ())) as loader:
+            await loader.assign({self._partition: branch})
+            await loader.catch_up(wait=False)
+        return not any(key is not None and key.startswith(prefix) for key in keys)
 
     async def send(self, producer: Producer, offsets: Mapping[OffsetKey, object]) -> Deliveries:
         """Send the offsets with `producer`, in its transaction if it has one. A value of None deletes the

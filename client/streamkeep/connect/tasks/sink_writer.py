@@ -10,7 +10,7 @@ from typing import Any
 
 from streamkeep.connect.connector import PlannedSink, TransactionalSink
 from streamkeep.connect.errors import Rejected, Unavailable
-from streamkeep.connect.records import Range, Record, size_of
+from streamkeep.connect.records import Partition, Range, Record, size_of
 from streamkeep.connect.settings.factory import Factory
 from streamkeep.connect.tasks.bisection import TRIES, Bisector
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
@@ -51,9 +51,18 @@ class SinkWriter:
             # current settings.
             encoded, self._encoded = self._encoded, None
             await commit_plan()
+            if span.start < (copied_end := self._copied_end(span.partition)):
+                encoded = await self.sink.without_stored(
+                    span._replace(end=min(span.end, copied_end)), encoded
+                )
             await self.sink.store(span, encoded)
         self._progress.records += len(records)
         self._progress.bytes += size_of(records)
+
+    def _copied_end(self, partition: Partition) -> int:
+        """Return the offset below which the partition's records came from another cluster."""
+        topic = self._progress.context.client.metadata.view.topics.get(partition.topic)
+        return (topic and topic.branch_offset(partition.number)) or 0
 
     async def _call(self, span: Range, records: Sequence[Record]) -> None:
         if isinstance(self.sink, TransactionalSink):

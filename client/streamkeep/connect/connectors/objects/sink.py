@@ -104,6 +104,12 @@ class Bucket:
                 # The library also reports 409 Conflict this way, which does not mean that the object exists.
                 await self._store.head_async(name)
 
+    async def names_in(self, folder: str) -> list[str]:
+        """Return the names of the objects in a folder."""
+        with self._errors("list"):
+            listing = await self._store.list_with_delimiter_async(folder)
+        return [each["path"].rpartition("/")[2] for each in listing["objects"]]
+
     @contextmanager
     def _errors(self, action: str) -> Iterator[None]:
         try:

@@ -98,7 +98,8 @@ class Postgres(Settings, Source[JsonOffset]):
     async def _installation(self) -> AsyncIterator[Installation]:
         with translated_errors():
             async with self._server.connect() as database:
-                yield Installation(database, self, self._names)
+                offsets = OffsetStore(self.context.client, self.context.id)
+                yield Installation(database, self, self._names, offsets)
 
     async def _stored_offset(self, *, wait: bool) -> Offset | None:
         """Return the connector's committed offset, or None if it has no offset or this principal may not read

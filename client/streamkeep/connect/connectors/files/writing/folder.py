@@ -32,6 +32,13 @@ class Folder:
         """Write a file durably, unless it exists."""
         await asyncio.to_thread(self._create, self.root / name, data)
 
+    async def names_in(self, folder: str) -> list[str]:
+        """Return the names of the files in a subfolder, which need not exist."""
+        try:
+            return await asyncio.to_thread(os.listdir, self.root / folder)
+        except FileNotFoundError:
+            return []
+
     def _create(self, path: Path, data: bytes) -> None:
         staging = self.root / ".staging"
         existing = next(folder for folder in (self.root, *self.root.parents) if folder.exists())

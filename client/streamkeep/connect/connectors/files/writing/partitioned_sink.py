@@ -13,7 +13,7 @@ from streamkeep.connect import Batching, PlannedSink, Range, Record
 from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
-from streamkeep.connect.connectors.files.writing.paths import path_of
+from streamkeep.connect.connectors.files.writing.paths import offsets_in, path_of
 from streamkeep.datatypes.times import check_formats
 from streamkeep.datatypes.values import as_text, encode, without_formula
 from streamkeep_common.limits import MIB
@@ -29,6 +29,9 @@ class Destination(Protocol):
 
     async def create(self, name: str, data: bytes) -> None:
         """Write a file atomically and durably, unless it exists."""
+
+    async def names_in(self, folder: str) -> list[str]:
+        """Return the names of the files in a folder, which need not exist."""
 
 
 @dataclass(kw_only=True)
@@ -134,6 +137,17 @@ class PartitionedSink(PlannedSink[Contents]):
                 path, await asyncio.to_thread(self._render, records, encoded.columns)
             )
             self.context.details["last_file"] = path
+
+    async def without_stored(self, span: Range, encoded: Contents) -> Contents:
+        """Leave out the records in `span` that a file in their folder already covers."""
+        # Each folder is checked by itself, because the last flush may have written only some of its files.
+        folders = {}
+        for folder, records in encoded.folders.items():
+            names = await self._destination.names_in(f"{span.partition.topic}/{folder}")
+            stored = offsets_in(names, span, folder, self.context.id)
+            if rest := [each for each in records if not any(each.offset in offsets for offsets in stored)]:
+                folders[folder] = rest
+        return encoded._replace(folders=folders)
 
     def _render(self, records: list[Record], columns: dict[str, str]) -> bytes:
         rows = map(self._layout.row, records)

@@ -6,10 +6,11 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable
 from typing import Any
 from urllib.parse import quote
 
-from streamkeep.connect import Range
+from streamkeep.connect import Partition, Range
 from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, read_instant, time_of_ms
 from streamkeep.datatypes.values import as_text
 
@@ -68,8 +69,23 @@ def folder_of(levels: list[Level], row: dict[str, Any], timestamp_ms: int | None
 
 def path_of(span: Range, folder: str, connector_id: str, extension: str) -> str:
     """Return the path of the file for a range of offsets. A retry of the range gets the same path."""
-    # The hash separates files of different connectors, of a recreated topic, and of folders whose names
-    # differ only in letter case.
-    topic, number, topic_id = span.partition
-    tag = hashlib.sha256(f"{connector_id}/{topic_id}/{folder}".encode()).hexdigest()[:12]
+    topic, number, _ = span.partition
+    tag = _tag(span.partition, folder, connector_id)
     return f"{topic}/{folder}{topic[:100]}-{number}-{span.start:012}-{span.end:012}-{tag}.{extension}"
+
+
+def offsets_in(names: Iterable[str], span: Range, folder: str, connector_id: str) -> list[range]:
+    """Return the offsets within `span` for which this connector has written one of the named files."""
+    topic, number, _ = span.partition
+    tag = _tag(span.partition, folder, connector_id)
+    pattern = re.compile(rf"{re.escape(topic[:100])}-{number}-(\d{{12,19}})-(\d{{12,19}})-{tag}\..+")
+    files = filter(None, map(pattern.fullmatch, names))
+    ranges = (range(max(span.start, int(each[1])), min(span.end, int(each[2]))) for each in files)
+    return [each for each in ranges if each]
+
+
+def _tag(partition: Partition, folder: str, connector_id: str) -> str:
+    """Return the hash that separates files of different connectors, of a recreated topic, and of folders
+    whose names differ only in letter case.
+    """
+    return hashlib.sha256(f"{connector_id}/{partition.topic_id}/{folder}".encode()).hexdigest()[:12]

@@ -16,6 +16,10 @@ _STATE = """
 select s.*, a.application_name, to_jsonb(s) ->> 'invalidation_reason' as invalidated_by
 from pg_replication_slots s left join pg_stat_activity a on a.pid = s.active_pid where slot_name = $1
 """
+_FAILOVER = (
+    "a failover has moved the connector to this cluster at its restore point, and the changes in between "
+    "were read only in the previous cluster"
+)
 
 
 class Slot:
@@ -57,9 +61,9 @@ class Slot:
         query = "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = $1"
         await self._database.rows(query, self.name)
 
-    def gap_after(self, offset: Offset, state: Any) -> str | None:
+    def gap_after(self, offset: Offset, state: Any, *, has_failed_over: bool = False) -> str | None:
         """Return why the slot cannot deliver the changes after `offset`, or None if it can. `state` is the
-        slot's row in `pg_replication_slots`.
+        slot's row in `pg_replication_slots`. `has_failed_over` says that a mirror copied the offset here.
 
         The connector has to check this itself, because PostgreSQL would skip the missing changes without an
         error.
@@ -70,9 +74,10 @@ class Slot:
             cause = state.invalidated_by or "wal_removed"
             return f"the slot {self.name} was invalidated ({cause}); see max_slot_wal_keep_size"
         if parse_lsn(state.confirmed_flush_lsn) > offset.lsn:
+            cause = _FAILOVER if has_failed_over else "something else has read or recreated it"
             return (
                 f"the slot {self.name} is at {state.confirmed_flush_lsn}, past the stored offset "
-                f"{format_lsn(offset.lsn)}; something else has read or recreated it"
+                f"{format_lsn(offset.lsn)}; {cause}"
             )
         return None
 

@@ -19,6 +19,7 @@ from streamkeep.connect.connectors.postgres.replication.slot import Slot, diverg
 from streamkeep.connect.connectors.postgres.settings import Names, Settings, TableName
 from streamkeep.connect.connectors.postgres.setup import prerequisites
 from streamkeep.connect.connectors.postgres.setup.publication import Publication
+from streamkeep.connect.control.offsets import OffsetStore
 
 ReadOffset: TypeAlias = Callable[[], Awaitable[Offset | None]]
 
@@ -28,12 +29,13 @@ _log = logging.getLogger(__name__)
 class Installation:
     """The connector's objects in the database: its publication and its replication slot."""
 
-    def __init__(self, database: Database, settings: Settings, names: Names) -> None:
+    def __init__(self, database: Database, settings: Settings, names: Names, offsets: OffsetStore) -> None:
         self.database = database
         self.settings = settings
         self.names = names
         self.slot = Slot(database, names)
         self.warnings: list[str] = []
+        self._offsets = offsets
         self._publication = Publication(database, names, needs_truncate=settings.on_truncate != "ignore")
 
     async def check(self) -> None:
@@ -149,7 +151,9 @@ class Installation:
             return cause
         if await self._publication.oid() != stored.publication_oid:
             return "the publication was dropped or replaced"
-        return self.slot.gap_after(stored, slot)
+        if self.slot.gap_after(stored, slot) is None:
+            return None
+        return self.slot.gap_after(stored, slot, has_failed_over=await self._offsets.is_from_other_cluster())
 
     async def _owns_slot(self) -> bool:
         """Return whether the replication slot is assumed to belong to this connector.
@@ -164,5 +168,6 @@ class Installation:
 def _lost_changes(gap: str) -> Refused:
     return Refused(
         f"cannot continue without losing changes: {gap}. "
-        'To copy the tables again, set on_lost_slot = "snapshot"'
+        "To copy the tables again and continue, use `streamctl connect run FILE on_lost_slot=snapshot`, or "
+        "with workers, `streamctl connect apply FILE on_lost_slot=snapshot`"
     )
