@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
-from streamctl.ui.failures import CommandError
+from streamctl.errors import CommandError
 
 from streamctl.commands.connect.definitions import load
 from streamkeep.connect import Context, Record, Refused, Rejected, Secret, Sink

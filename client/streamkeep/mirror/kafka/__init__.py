@@ -1,1 +1,1 @@
-"""Apache Kafka as the source of a mirror link, through confluent-kafka (the extra `kafka`)."""
+"""Apache Kafka as the source of a mirror link, through confluent-kafka and kafka-python."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Mapping
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import (  # type: ignore[attr-defined]  # documented, but not re-exported
+    AclOperation,
     AdminClient,
     ConfigResource,
     ConfigSource,
@@ -30,7 +31,9 @@ from streamkeep_common.errors import (
 
 K = TypeVar("K")
 
-TIMEOUT_S = 5.0
+TIMEOUT_S = 30.0
+_REACH_TIMEOUT_S = 5.0
+"""The limit for the first call of each round, after which Kafka is reported as unreachable."""
 
 FIXED_PROPERTIES = {
     "enable.auto.commit": "false",
@@ -78,8 +81,16 @@ def error_of(error: KafkaError) -> StreamkeepError:
     return UnknownTopicError(message) if error.code() in _UNKNOWN_TOPIC else UnavailableError(message)
 
 
+class KafkaTopic(NamedTuple):
+    topic_id: bytes
+    """Empty if Kafka is older than 2.8."""
+    partitions: int
+    problem: str
+    """Why the topic cannot be read now, or ""."""
+
+
 class KafkaAdmin:
-    """Describes a Kafka cluster's topics, offsets and groups. It never changes anything."""
+    """Describes a Kafka cluster's topics and offsets. It never changes anything."""
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._connection_error: KafkaError | None = None
@@ -90,8 +101,13 @@ class KafkaAdmin:
             raise invalid_properties(error) from None
 
     async def cluster_id(self) -> str:
-        cluster = await self._result(self._client.describe_cluster(request_timeout=TIMEOUT_S))
+        cluster = await self._result(self._client.describe_cluster(request_timeout=_REACH_TIMEOUT_S))
         return str(cluster.cluster_id or "")
+
+    async def sees_all_groups(self) -> bool:
+        """Return whether Kafka lists every group, rather than only those that the link may describe."""
+        future = self._client.describe_cluster(include_authorized_operations=True, request_timeout=TIMEOUT_S)
+        return _allows((await self._result(future)).authorized_operations, AclOperation.DESCRIBE)
 
     async def topic_names(self) -> list[str]:
         listing = asyncio.to_thread(self._client.list_topics, timeout=TIMEOUT_S)
@@ -100,34 +116,35 @@ class KafkaAdmin:
         except KafkaException as error:
             raise self._failure(error) from None
 
-    async def topics(self, names: Collection[str]) -> dict[str, tuple[bytes, int]]:
-        """Return the id and partition count of those topics that exist and are not internal to Kafka. The id
-        is empty if Kafka is older than 2.8.
-        """
+    async def topics(self, names: Collection[str]) -> dict[str, KafkaTopic]:
+        """Describe those of the topics that exist and are not internal to Kafka."""
         if not names:
             return {}
-        futures = self._client.describe_topics(kafka.TopicCollection(list(names)), request_timeout=TIMEOUT_S)
-        found = await self._results(futures, skip_unknown=True)
+        futures = self._client.describe_topics(
+            kafka.TopicCollection(list(names)), include_authorized_operations=True, request_timeout=TIMEOUT_S
+        )
+        found = await self._results(futures, skip=(UnknownTopicError,))
         return {
-            name: (_id_bytes(each.topic_id), len(each.partitions))
+            name: KafkaTopic(_id_bytes(each.topic_id), len(each.partitions), _problem_of(each))
             for name, each in found.items()
             if not each.is_internal
         }
 
     async def configs(self, names: Collection[str]) -> dict[str, list[KafkaConfig]]:
-        """Return the configs of those topics that exist."""
+        """Return the configs of those topics that exist and whose configs the link may describe."""
         if not names:
             return {}
         resources = [ConfigResource(ResourceType.TOPIC, name) for name in names]
         futures = self._client.describe_configs(resources, request_timeout=TIMEOUT_S)
         own = ConfigSource.DYNAMIC_TOPIC_CONFIG
+        found = await self._results(futures, skip=(UnknownTopicError, AuthorizationFailedError))
         return {
             resource.name: [
                 KafkaConfig(each.name, each.value, each.source in (own, own.value))
                 for each in entries.values()
                 if each.value is not None
             ]
-            for resource, entries in (await self._results(futures, skip_unknown=True)).items()
+            for resource, entries in found.items()
         }
 
     async def log_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
@@ -138,34 +155,6 @@ class KafkaAdmin:
 
     async def high_watermarks(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
         return await self._offsets(partitions, _LATEST, kafka.IsolationLevel.READ_UNCOMMITTED)
-
-    async def groups(self) -> dict[str, bool]:
-        """Return Kafka's consumer groups by name, each with whether it may have members."""
-        listing = await self._result(self._client.list_consumer_groups(request_timeout=TIMEOUT_S))
-        for error in listing.errors:
-            raise error_of(error.args[0] if isinstance(error, KafkaException) else error)
-        idle = (kafka.ConsumerGroupState.EMPTY, kafka.ConsumerGroupState.DEAD)
-        return {each.group_id: each.state not in idle for each in listing.valid}
-
-    async def group_offsets(
-        self, groups: Collection[str]
-    ) -> dict[str, dict[TopicPartition, tuple[int, str]]]:
-        """Return each group's committed offsets with their metadata."""
-        futures: dict[str, Future[Any]] = {}
-        for group in groups:  # librdkafka takes one group per request.
-            request = [kafka.ConsumerGroupTopicPartitions(group)]
-            futures |= self._client.list_consumer_group_offsets(request, request_timeout=TIMEOUT_S)
-        offsets: dict[str, dict[TopicPartition, tuple[int, str]]] = {}
-        for group, found in (await self._results(futures)).items():
-            for each in found.topic_partitions:
-                if each.error is not None and not isinstance(
-                    error := error_of(each.error), UnknownTopicError
-                ):
-                    raise error
-                if each.offset >= 0:
-                    committed = (each.offset, each.metadata or "")
-                    offsets.setdefault(group, {})[TopicPartition(each.topic, each.partition)] = committed
-        return offsets
 
     async def _offsets(
         self, partitions: Collection[TopicPartition], spec: OffsetSpec, isolation: kafka.IsolationLevel
@@ -180,13 +169,17 @@ class KafkaAdmin:
     async def _result(self, future: Future[Any]) -> Any:
         return (await self._results({None: future}))[None]
 
-    async def _results(self, futures: Mapping[K, Future[Any]], *, skip_unknown: bool = False) -> dict[K, Any]:
+    async def _results(
+        self, futures: Mapping[K, Future[Any]], *, skip: tuple[type[StreamkeepError], ...] = ()
+    ) -> dict[K, Any]:
         outcomes = await asyncio.gather(*map(asyncio.wrap_future, futures.values()), return_exceptions=True)
         results = {}
         for key, outcome in zip(futures, outcomes, strict=True):
             if isinstance(outcome, KafkaException):
                 error = self._failure(outcome)
-                if not (skip_unknown and isinstance(error, UnknownTopicError)):
+                if isinstance(key, kafka.TopicPartition):
+                    error = type(error)(f"{key.topic}-{key.partition}: {error.message}", advice=error.advice)
+                if not isinstance(error, skip):
                     raise error
             elif isinstance(outcome, BaseException):
                 raise UnavailableError(f"Kafka's response could not be read: {outcome}")
@@ -210,6 +203,18 @@ class KafkaAdmin:
     def _on_error(self, error: KafkaError) -> None:
         if error.code() != KafkaError._ALL_BROKERS_DOWN:
             self._connection_error = error
+
+
+def _problem_of(topic: Any) -> str:
+    if not _allows(topic.authorized_operations, AclOperation.READ):
+        return "Kafka's ACLs do not let the link read it"
+    offline = [each.id for each in topic.partitions if each.leader is None or each.leader.id < 0]
+    return f"partition {min(offline)} has no leader in Kafka" if offline else ""
+
+
+def _allows(operations: Collection[AclOperation] | None, wanted: AclOperation) -> bool:
+    """`operations` is None if Kafka is too old to list them. The request itself then shows a refusal."""
+    return operations is None or wanted in operations or AclOperation.ALL in operations
 
 
 def _id_bytes(uuid: Any) -> bytes:

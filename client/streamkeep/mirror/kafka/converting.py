@@ -4,6 +4,8 @@ configs to Streamkeep's topic settings. This module performs no I/O.
 
 from __future__ import annotations
 
+import struct
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
@@ -17,7 +19,7 @@ from streamkeep_common.limits import (
     MAX_RECORDS_PER_BATCH,
     MAX_TIMESTAMP_MS,
 )
-from streamkeep_common.records import Codec
+from streamkeep_common.records import LOG_APPEND_TIME, Codec
 from streamkeep_common.records.compacted import NO_TIMESTAMP, Stamp, compacted_frame
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS
@@ -32,6 +34,11 @@ FRAME_BYTES = 512 * KIB
 
 _RECORD_OVERHEAD_BYTES = 24
 _HEADER_OVERHEAD_BYTES = 12
+_BATCH_PREFIX_BYTES = 12
+_BATCH_START = struct.Struct(">8xI4xbB3xH")
+"""A Kafka batch's length and magic byte, and its attributes in the older formats and in the current one."""
+_CODEC_BITS = 7
+_KAFKA_CODECS = {1: Codec.GZIP, 2: Codec.SNAPPY, 3: Codec.LZ4, 4: Codec.ZSTD}
 _DEFAULTS = TOPIC_SETTINGS.defaults()
 
 assert FRAME_BYTES // _HEADER_OVERHEAD_BYTES < MAX_HEADERS_PER_BATCH, "a frame's size limits its headers"
@@ -45,6 +52,13 @@ class KafkaRecord(NamedTuple):
     value: bytes | None
     timestamp_ms: int
     headers: Sequence[tuple[str, bytes]] = ()
+    has_append_time: bool = False
+    """Whether Kafka set the timestamp (LogAppendTime), rather than the producer."""
+
+    @property
+    def append_time_ms(self) -> int | None:
+        """The time at which Kafka appended the record, if that is its timestamp. A batch has one such time."""
+        return self.timestamp_ms if self.has_append_time and self.timestamp_ms != NO_TIMESTAMP else None
 
     @property
     def size_bytes(self) -> int:
@@ -89,6 +103,7 @@ def chunks_of(
             problem
             or held_bytes + size_bytes > FRAME_BYTES
             or record.offset - offset >= MAX_RECORDS_PER_BATCH
+            or (held and record.append_time_ms != held[-1].append_time_ms)
         ):
             yield from _cover(held, offset, record.offset, stamp, codec)
             held, held_bytes, offset = [], 0, record.offset
@@ -117,6 +132,8 @@ def _cover(
     """Yield batches that cover the offsets from `offset` to `end_offset` - 1. The first holds all of
     `records`. Empty ones follow if the range has more offsets than one batch can span.
     """
+    if records and (append_time_ms := records[0].append_time_ms) is not None:
+        stamp = Stamp(EPOCH, append_time_ms, LOG_APPEND_TIME)
     while offset < end_offset:
         next_offset = min(end_offset, offset + MAX_RECORDS_PER_BATCH)
         try:
@@ -135,6 +152,21 @@ def _cover(
             raise _unfit(records[0], error.message) from None
         yield Chunk(offset, next_offset, frame, EPOCH)
         records, offset = (), next_offset
+
+
+def codec_of(batches: bytes) -> Codec:
+    """Return the codec that compresses most bytes of these Kafka batches, or NONE if none is compressed.
+
+    Producers leave small batches uncompressed, and markers always are, so those do not count.
+    """
+    sizes: Counter[Codec] = Counter()
+    position = 0
+    while position + _BATCH_START.size <= len(batches):
+        length, magic, old_attributes, attributes = _BATCH_START.unpack_from(batches, position)
+        if codec := _KAFKA_CODECS.get((attributes if magic >= 2 else old_attributes) & _CODEC_BITS):
+            sizes[codec] += length
+        position += _BATCH_PREFIX_BYTES + length
+    return max(sizes, key=sizes.__getitem__, default=Codec.NONE)
 
 
 def settings_of(configs: Iterable[KafkaConfig]) -> tuple[dict[str, str], list[str]]:

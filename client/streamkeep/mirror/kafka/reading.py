@@ -11,13 +11,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
 
-from streamkeep.mirror.config import STATE_PREFIX, LinkConfig
+from streamkeep.mirror.config import SOURCE_CODEC, STATE_PREFIX, LinkConfig
 from streamkeep.mirror.fetching import BUDGET_BYTES, MAX_WINDOW_BYTES
 from streamkeep.mirror.frames import Chunk
 from streamkeep.mirror.kafka.admin import (
@@ -27,11 +28,12 @@ from streamkeep.mirror.kafka.admin import (
     error_of,
     invalid_properties,
 )
-from streamkeep.mirror.kafka.converting import EPOCH, KafkaRecord, chunks_of
+from streamkeep.mirror.kafka.converting import EPOCH, KafkaRecord, chunks_of, codec_of
+from streamkeep.mirror.kafka.requests import KafkaRequests
 from streamkeep.mirror.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import InvalidBatchError, StreamkeepError, UnknownServerError, UnknownTopicError
+from streamkeep_common.errors import InvalidBatchError, StreamkeepError, UnknownServerError, UnknownTopicError, UnsupportedFeatureError
 from streamkeep_common.limits import MIB
 from streamkeep_common.records import Codec
 from streamkeep_common.seams.clock import Clock
@@ -41,6 +43,7 @@ POLL_S = 0.05
 ROUND_BYTES = 8 * MIB
 ROUND_RECORDS = 50_000
 MIN_WINDOW_BYTES = 4 * MIB
+MAX_UNSAMPLED_BYTES = 16 * MIB
 
 MAX_ROUND_OFFSETS = 2**36
 """The most offsets that one poll of the Kafka consumer may advance, over all partitions. Offsets that have no
@@ -48,6 +51,15 @@ record in Kafka, as after compaction, are copied as empty batches, and this limi
 """
 
 _logger = get_logger(__name__)
+
+
+@dataclass(slots=True)
+class _Sample:
+    """The codec of a partition's batches in Kafka. It is looked up again when `due_bytes` have been read."""
+
+    codec: Codec = Codec.NONE
+    read_bytes: int = 0
+    due_bytes: int = 0
 
 
 class KafkaReader:
@@ -64,6 +76,7 @@ class KafkaReader:
         self.held_bytes = 0
         self.is_full = False
         self.failure: StreamkeepError | None = None
+        self.sample = _Sample()
         self._readers = readers
         self._wake = wake
         self._chunks: list[Chunk] = []
@@ -138,6 +151,7 @@ class KafkaReaders:
 
     async def aclose(self) -> None:
         await cancel_and_wait(self._running)
+        self._consumer.requests.interrupt()
         closing = self._thread.submit(self._consumer.close)
         self._thread.shutdown(wait=False)
         await asyncio.shield(asyncio.wrap_future(closing))
@@ -166,7 +180,7 @@ class KafkaReaders:
         topics = await self._admin.topics({each.partition.topic_partition.topic for each in fetched})
         for reader, each in fetched.items():
             topic = reader.partition.topic_partition.topic
-            if topic in topics and topics[topic][0] == reader.partition.topic_id:
+            if topic in topics and topics[topic].topic_id == reader.partition.topic_id:
                 reader.receive(each.chunks, each.failure)
             else:
                 reader.receive([], UnknownTopicError(f"topic '{topic}' was deleted in Kafka"))
@@ -176,20 +190,14 @@ class _Consumer:
     """The Kafka consumer. It joins no group and commits nothing. Its methods block."""
 
     def __init__(self, config: LinkConfig, clock: Clock) -> None:
-        defaults = {
-            "group.id": STATE_PREFIX + config.name,
-            "fetch.queue.backoff.ms": 10,
-            "fetch.wait.max.ms": 100,
-        }
-        try:
-            self._consumer = kafka.Consumer(defaults | client_properties(config.source) | FIXED_PROPERTIES)
-        except KafkaException as error:
-            raise invalid_properties(error) from None
+        self.requests = KafkaRequests(config.source)
+        self._consumer = new_consumer(config)
         self._clock = clock
-        self._codec = Codec[config.compression.upper()]
+        self._codec = None if config.compression == SOURCE_CODEC else Codec[config.compression.upper()]
         self._assigned: dict[tuple[Any, Any], KafkaReader] = {}
 
     def close(self) -> None:
+        self.requests.close()
         self._consumer.close()
 
     def read_round(self, offsets: Mapping[KafkaReader, int]) -> dict[KafkaReader, _Fetched]:
@@ -202,7 +210,7 @@ class _Consumer:
         except KafkaException as error:
             raise error_of(error.args[0]) from None
         offsets_left = MAX_ROUND_OFFSETS
-        for each in fetched.values():
+        for reader, each in fetched.items():
             if each.end_offset - each.offset > offsets_left:
                 each.failure = InvalidBatchError(
                     f"offsets {each.offset} to {each.end_offset} are too far apart to copy: the gap "
@@ -210,7 +218,7 @@ class _Consumer:
                 )
             else:
                 offsets_left -= each.end_offset - each.offset
-                self._convert(each)
+                self._convert(reader, each)
         return fetched
 
     def _assign(self, offsets: Mapping[KafkaReader, int]) -> None:
@@ -243,17 +251,50 @@ class _Consumer:
                 break
         return fetched
 
-    def _convert(self, fetched: _Fetched) -> None:
+    def _codec_for(self, reader: KafkaReader, records: list[KafkaRecord]) -> Codec:
+        """Return the link's codec, or else the one that Kafka's batches in the partition have."""
+        if self._codec is not None or not records:
+            return self._codec or Codec.NONE
+        sample = reader.sample
+        sample.read_bytes += sum(each.size_bytes for each in records)
+        if sample.read_bytes >= sample.due_bytes:
+            with suppress(UnsupportedFeatureError):  # The link's status reports such credentials.
+                batches = self.requests.batches_at(reader.partition.topic_partition, records[0].offset)
+                sample.codec = codec_of(batches) or sample.codec
+            sample.due_bytes = sample.read_bytes + min(sample.read_bytes, MAX_UNSAMPLED_BYTES)
+        return sample.codec
+
+    def _convert(self, reader: KafkaReader, fetched: _Fetched) -> None:
         offset, now_ms = fetched.offset, self._clock.now_ms()
         try:
-            for chunk in chunks_of(
-                fetched.records, offset, fetched.end_offset, codec=self._codec, now_ms=now_ms
-            ):
+            codec = self._codec_for(reader, fetched.records)
+            for chunk in chunks_of(fetched.records, offset, fetched.end_offset, codec=codec, now_ms=now_ms):
                 fetched.chunks.append(chunk)
         except StreamkeepError as error:
             fetched.failure = error
         if not fetched.chunks and fetched.failure is None:
             fetched.chunks.append(Chunk(offset, offset))
+
+
+def new_consumer(config: LinkConfig) -> kafka.Consumer:
+    """Return a consumer of the link's source. Raises LinkFileError if its properties are invalid."""
+    defaults = {"group.id": STATE_PREFIX + config.name, "fetch.queue.backoff.ms": 10, "fetch.wait.max.ms": 100}
+    try:
+        return kafka.Consumer(defaults | client_properties(config.source) | FIXED_PROPERTIES)
+    except KafkaException as error:
+        raise invalid_properties(error) from None
+
+
+def record_of(message: Any) -> KafkaRecord:
+    """Convert one of librdkafka's messages. Raises InvalidBatchError if its headers cannot be read."""
+    try:
+        headers = message.headers() or ()
+    except (UnicodeDecodeError, SystemError):
+        problem = "the name of one of its headers is not UTF-8"
+        raise InvalidBatchError(f"the record at offset {message.offset()} cannot be copied: {problem}") from None
+    kind, timestamp_ms = message.timestamp()
+    has_append_time = kind == kafka.TIMESTAMP_LOG_APPEND_TIME
+    return KafkaRecord(message.offset(), message.key(), message.value(), timestamp_ms, headers, has_append_time)
 
 
 def _add(fetched: _Fetched, message: kafka.Message) -> int:
@@ -268,12 +309,10 @@ def _add(fetched: _Fetched, message: kafka.Message) -> int:
             fetched.end_offset = offset
             return 0
         try:
-            headers = message.headers() or ()
-        except (UnicodeDecodeError, SystemError):
-            problem = "the name of one of its headers is not UTF-8"
-            fetched.failure = InvalidBatchError(f"the record at offset {offset} cannot be copied: {problem}")
+            record = record_of(message)
+        except InvalidBatchError as failure:
+            fetched.failure = failure
             return 0
-        record = KafkaRecord(offset, message.key(), message.value(), message.timestamp()[1], headers)  # type: ignore[arg-type]
         fetched.records.append(record)
         fetched.end_offset = offset + 1
         return record.size_bytes

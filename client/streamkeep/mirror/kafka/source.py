@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
 
+from streamkeep.client import Client
+from streamkeep.mirror.kafka.comparing import Comparer
+from streamkeep.mirror.kafka.requests import GroupOffsets, KafkaGroup, KafkaRequests
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.kafka.admin import KafkaAdmin
 from streamkeep.mirror.kafka.converting import EPOCH, settings_of
@@ -23,6 +29,8 @@ from streamkeep_common.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.groups_pb2 import TopicOffsets
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
+T = TypeVar("T")
+
 _INTERNAL_TOPICS = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state")
 _NO_END = 2**63 - 1
 
@@ -39,15 +47,18 @@ class KafkaSource:
         self._clock = clock
         self._admin = KafkaAdmin(config.source)
         self._readers = KafkaReaders(config, self._admin, clock)
+        self._requests = KafkaRequests(config.source)
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="streamkeep-kafka")
 
     async def describe(self) -> SourceCluster:
         cluster_id = await self._admin.cluster_id()
         names = filter(self._config.selects_topic, await self._admin.topic_names())
         found = await self._admin.topics([each for each in names if each not in _INTERNAL_TOPICS])
-        topics = {}
-        for name, configs in (await self._admin.configs(found)).items():
-            topic_id, partitions = found[name]
-            topics[name] = SourceTopic(name, topic_id, topic_id, partitions, *settings_of(configs))
+        configs, topics = await self._admin.configs(found), {}
+        for name, (topic_id, partitions, problem) in found.items():
+            topic = SourceTopic(name, topic_id, topic_id, partitions, *settings_of(configs.get(name, ())))
+            hidden = "" if name in configs else "Kafka does not let the link describe its configs"
+            topics[name] = topic._replace(problem=problem or hidden)
         return SourceCluster(cluster_id, topics)
 
     async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
@@ -74,8 +85,13 @@ class KafkaSource:
 
     async def _add_groups(self, point: RestorePoint, topics: Collection[SourceTopic]) -> None:
         selected = {each.name: each for each in topics}
-        groups = sorted(filter(self._config.selects_group, await self._admin.groups()))
-        for group, committed in (await self._admin.group_offsets(groups)).items():
+        try:
+            groups = [name for name, each in (await self._groups()).items() if not each.is_share_group]
+            found = await self._request(self._requests.group_offsets, groups)
+        except UnsupportedFeatureError as error:
+            found = GroupOffsets({}, {"*": error.message})
+        point.unread_groups.update(found.unread)
+        for group, committed in sorted(found.committed.items()):
             by_topic: dict[str, TopicOffsets] = {}
             for (name, number), (offset, metadata) in sorted(committed.items()):
                 if name in selected and number < selected[name].partitions:
@@ -87,8 +103,34 @@ class KafkaSource:
                 point.groups.add(group=group, topics=by_topic.values())
 
     async def active_groups(self, groups: Collection[str]) -> list[str]:
-        has_members = await self._admin.groups()
-        return [each for each in groups if has_members.get(each)]
+        found = await self._groups()
+        return [each for each in groups if each in found and found[each].is_active]
+
+    async def group_warnings(self) -> list[str]:
+        """Return a warning for each reason why the link may not have every group's position."""
+        warnings = []
+        if shared := [name for name, each in (await self._groups()).items() if each.is_share_group]:
+            warnings.append(
+                f"the positions of Kafka's share groups are not copied, and nothing checks that they have "
+                f"stopped: {listed(shared)}"
+            )
+        if not await self._admin.sees_all_groups():
+            warnings.append(
+                "groups that the link may not describe are neither copied nor checked, because Kafka lists "
+                "them only to a principal with Describe on the cluster"
+            )
+        return warnings
+
+    def comparer(self, destination: Client) -> Comparer:
+        """Return an object that compares this cluster's partitions with their mirrors."""
+        return Comparer(self._config, self._admin, destination)
+
+    async def _groups(self) -> dict[str, KafkaGroup]:
+        found = await self._request(self._requests.groups)
+        return {name: each for name, each in found.items() if self._config.selects_group(name)}
+
+    async def _request(self, call: Callable[..., T], *arguments: object) -> T:
+        return await asyncio.wrap_future(self._thread.submit(call, *arguments))
 
     async def list_acls(self) -> list[Acl]:
         raise UnsupportedFeatureError("ACLs cannot be copied from Kafka")
@@ -132,6 +174,9 @@ class KafkaSource:
         return EPOCH, 0
 
     async def aclose(self) -> None:
+        self._requests.interrupt()
+        self._thread.submit(self._requests.close)
+        self._thread.shutdown(wait=False)
         await self._readers.aclose()
 
     async def _check_ids(self, partition: SourcePartition) -> None:
@@ -139,5 +184,5 @@ class KafkaSource:
         if (cluster_id := await self._admin.cluster_id()) != partition.cluster_id:
             raise ClusterMismatchError(f"the source is now cluster {cluster_id}, not {partition.cluster_id}")
         found = await self._admin.topics([topic])
-        if topic not in found or found[topic][0] != partition.topic_id:
+        if topic not in found or found[topic].topic_id != partition.topic_id:
             raise UnknownTopicError(f"topic '{topic}' was deleted in Kafka")

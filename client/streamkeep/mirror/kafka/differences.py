@@ -1,0 +1,57 @@
+"""Finds the first difference between a Kafka partition and its mirror. This module performs no I/O."""
+
+from __future__ import annotations
+
+from streamkeep.mirror.kafka.converting import KafkaRecord
+from streamkeep_common.records.compacted import NO_TIMESTAMP
+
+
+class Differences:
+    """Compares two logs that are passed to it in offset order.
+
+    The two sides are compacted independently. A record that only one of them has is therefore no difference
+    if it is a tombstone, or if a later record has its key. Only such keys are remembered.
+    """
+
+    def __init__(self, *, is_compacted: bool) -> None:
+        self._is_compacted = is_compacted
+        self._first = ""
+        self._unmatched: dict[bytes | None, str] = {}
+
+    @property
+    def is_final(self) -> bool:
+        """Whether a difference was found that no later record can explain."""
+        return bool(self._first)
+
+    @property
+    def first(self) -> str:
+        """A description of the first difference so far, or "" if there is none."""
+        return self._first or next(iter(self._unmatched.values()), "")
+
+    def compare(self, original: KafkaRecord | None, copy: KafkaRecord | None) -> None:
+        """Compare Kafka's record with the mirror's at one offset. At most one of them is None."""
+        record = original or copy
+        assert record is not None
+        self.supersede(record.key)
+        if original is not None and copy is not None:
+            if not _is_copy(original, copy):
+                self._first = self._first or f"the records at offset {record.offset} differ"
+            return
+        side = "Kafka" if copy is None else "the mirror"
+        difference = f"only {side} has the record at offset {record.offset}"
+        if not self._is_compacted:
+            self._first = self._first or difference
+        elif record.key is not None and record.value is not None:
+            self._unmatched[record.key] = difference + ("" if copy is None else ", whose key Kafka has deleted")
+
+    def supersede(self, key: bytes | None) -> None:
+        """Note that a later record has this key."""
+        self._unmatched.pop(key, None)
+
+
+def _is_copy(original: KafkaRecord, copy: KafkaRecord) -> bool:
+    return (
+        (original.key, original.value) == (copy.key, copy.value)
+        and original.timestamp_ms in (copy.timestamp_ms, NO_TIMESTAMP)
+        and list(original.headers) == list(copy.headers)
+    )
