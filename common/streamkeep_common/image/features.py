@@ -57,6 +57,11 @@ An older server would refuse or drop it.
 MOVE_RATE_FEATURE_LEVEL = 11
 """The feature level that allows a reassignment to have a rate limit. An older server could not read it."""
 
+KAFKA_ADMIN_FEATURE_LEVEL = 11
+"""The feature level that stores what Kafka's admin clients set: topic configs as they were given, replica
+assignments of new partitions, the credentials of a single SCRAM mechanism, and a committed leader epoch of 0.
+"""
+
 INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
 """The names of the internal topics, each with the feature level that reserves it."""
 

@@ -35,12 +35,17 @@ class AlterUserRequest(_message.Message):
     USER_FIELD_NUMBER: _builtins.int
     CREATE_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    ONLY_MECHANISM_FIELD_NUMBER: _builtins.int
     create: _builtins.bool
     """If true, the request fails with USER_EXISTS if the user already has a different verifier. If false, setting a
     verifier for a user who does not exist fails with UNKNOWN_USER.
     """
     validate_only: _builtins.bool
     """Validate the request and report the outcome without changing anything."""
+    only_mechanism: _builtins.str
+    """SCRAM-SHA-256 or SCRAM-SHA-512: change only this mechanism's verifier, and ignore `create`. A user exists while
+    they have a verifier. An older coordinator ignores this field, so check for feature level 11 first.
+    """
     @_builtins.property
     def user(self) -> _metadata_pb2.UserRecord:
         """The client derives the verifier, so the password is never sent. Without a verifier the user is deleted."""
@@ -51,10 +56,11 @@ class AlterUserRequest(_message.Message):
         user: _metadata_pb2.UserRecord | None = ...,
         create: _builtins.bool = ...,
         validate_only: _builtins.bool = ...,
+        only_mechanism: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["create", b"create", "user", b"user", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["create", b"create", "only_mechanism", b"only_mechanism", "user", b"user", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

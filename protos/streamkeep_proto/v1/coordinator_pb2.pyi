@@ -523,12 +523,34 @@ class NewTopic(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class KafkaConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAME_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     REPLICATION_FACTOR_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     TOPIC_ID_FIELD_NUMBER: _builtins.int
     MIRROR_FIELD_NUMBER: _builtins.int
+    ASSIGNMENTS_FIELD_NUMBER: _builtins.int
+    KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """See INVALID_TOPIC_NAME for the naming rules."""
     partitions: _builtins.int
@@ -550,6 +572,16 @@ class NewTopic(_message.Message):
         ignored. Requires feature level 10. An older coordinator ignores this field, so check the feature level first.
         """
 
+    @_builtins.property
+    def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]:
+        """The replicas of each partition, from partition 0 on; empty = the coordinator chooses. `partitions` must be their
+        number. An older coordinator ignores this field, so check for feature level 11 first.
+        """
+
+    @_builtins.property
+    def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The configs as a Kafka client gave them, to be described back to it. Ignored below feature level 11."""
+
     def __init__(
         self,
         *,
@@ -559,14 +591,40 @@ class NewTopic(_message.Message):
         settings: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         topic_id: _builtins.bytes = ...,
         mirror: Global___MirrorChange | None = ...,
+        assignments: _abc.Iterable[Global___ReplicaAssignment] | None = ...,
+        kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["mirror", b"mirror"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["mirror", b"mirror", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "kafka_configs", b"kafka_configs", "mirror", b"mirror", "name", b"name", "partitions", b"partitions", "replication_factor", b"replication_factor", "settings", b"settings", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NewTopic: _TypeAlias = NewTopic  # noqa: Y015
+
+@_typing.final
+class ReplicaAssignment(_message.Message):
+    """The brokers of a new partition."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPLICAS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def replicas(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Broker ids, the preferred leader first."""
+
+    def __init__(
+        self,
+        *,
+        replicas: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["replicas", b"replicas"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReplicaAssignment: _TypeAlias = ReplicaAssignment  # noqa: Y015
 
 @_typing.final
 class CreateTopicsResponse(_message.Message):
@@ -747,6 +805,7 @@ class PartitionCount(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     MIRROR_VERSION_FIELD_NUMBER: _builtins.int
+    ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     partitions: _builtins.int
@@ -755,16 +814,21 @@ class PartitionCount(_message.Message):
     """The topic's MirrorRecord.version if the caller is its mirror link; otherwise 0. Only the link may add
     partitions to a mirror.
     """
+    @_builtins.property
+    def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaAssignment]:
+        """The replicas of each added partition, as in NewTopic."""
+
     def __init__(
         self,
         *,
         name: _builtins.str = ...,
         partitions: _builtins.int = ...,
         mirror_version: _builtins.int = ...,
+        assignments: _abc.Iterable[Global___ReplicaAssignment] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["mirror_version", b"mirror_version", "name", b"name", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "mirror_version", b"mirror_version", "name", b"name", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -854,10 +918,32 @@ class AlterTopicSettings(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class KafkaConfigsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     NAME_FIELD_NUMBER: _builtins.int
     SET_FIELD_NUMBER: _builtins.int
     UNSET_FIELD_NUMBER: _builtins.int
     MIRROR_VERSION_FIELD_NUMBER: _builtins.int
+    KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
+    UNSET_KAFKA_CONFIGS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """Name of the topic."""
     mirror_version: _builtins.int
@@ -872,6 +958,14 @@ class AlterTopicSettings(_message.Message):
     def unset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Names of settings to return to their defaults."""
 
+    @_builtins.property
+    def kafka_configs(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """As in NewTopic. A setting that is set or unset without its entry here loses the text that it had."""
+
+    @_builtins.property
+    def unset_kafka_configs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Names of Kafka configs whose text to forget."""
+
     def __init__(
         self,
         *,
@@ -879,10 +973,12 @@ class AlterTopicSettings(_message.Message):
         set: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         unset: _abc.Iterable[_builtins.str] | None = ...,
         mirror_version: _builtins.int = ...,
+        kafka_configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        unset_kafka_configs: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["mirror_version", b"mirror_version", "name", b"name", "set", b"set", "unset", b"unset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["kafka_configs", b"kafka_configs", "mirror_version", b"mirror_version", "name", b"name", "set", b"set", "unset", b"unset", "unset_kafka_configs", b"unset_kafka_configs"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

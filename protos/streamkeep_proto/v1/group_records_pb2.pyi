@@ -585,6 +585,7 @@ class OffsetRecord(_message.Message):
     METADATA_FIELD_NUMBER: _builtins.int
     COMMIT_TIME_MS_FIELD_NUMBER: _builtins.int
     MIRROR_PERIOD_FIELD_NUMBER: _builtins.int
+    IS_EPOCH_ZERO_FIELD_NUMBER: _builtins.int
     offset: _builtins.int
     """The next offset to consume."""
     leader_epoch: _builtins.int
@@ -597,6 +598,8 @@ class OffsetRecord(_message.Message):
     """1 plus the topic's MirrorRecord.generation if the group itself has committed in this partition while the topic was
     a mirror; otherwise 0. A link does not move such an offset back. Written from feature level 11 on.
     """
+    is_epoch_zero: _builtins.bool
+    """A Kafka client committed the leader epoch 0, which is a real epoch in Kafka. From feature level 11 on."""
     def __init__(
         self,
         *,
@@ -605,10 +608,11 @@ class OffsetRecord(_message.Message):
         metadata: _builtins.str = ...,
         commit_time_ms: _builtins.int = ...,
         mirror_period: _builtins.int = ...,
+        is_epoch_zero: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_time_ms", b"commit_time_ms", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "mirror_period", b"mirror_period", "offset", b"offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_time_ms", b"commit_time_ms", "is_epoch_zero", b"is_epoch_zero", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "mirror_period", b"mirror_period", "offset", b"offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -773,6 +773,7 @@ class PartitionOffset(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     METADATA_FIELD_NUMBER: _builtins.int
     COMMIT_TIME_MS_FIELD_NUMBER: _builtins.int
+    IS_EPOCH_ZERO_FIELD_NUMBER: _builtins.int
     partition: _builtins.int
     """The partition number, from 0."""
     offset: _builtins.int
@@ -783,6 +784,8 @@ class PartitionOffset(_message.Message):
     """Application metadata that is stored with the offset, at most 4,096 bytes of UTF-8."""
     commit_time_ms: _builtins.int
     """The commit time in ms since 1970-01-01 UTC; set only in responses."""
+    is_epoch_zero: _builtins.bool
+    """A Kafka client committed the leader epoch 0, which is a real epoch in Kafka. Only the broker sets this."""
     def __init__(
         self,
         *,
@@ -791,10 +794,11 @@ class PartitionOffset(_message.Message):
         leader_epoch: _builtins.int = ...,
         metadata: _builtins.str = ...,
         commit_time_ms: _builtins.int = ...,
+        is_epoch_zero: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_time_ms", b"commit_time_ms", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "offset", b"offset", "partition", b"partition"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_time_ms", b"commit_time_ms", "is_epoch_zero", b"is_epoch_zero", "leader_epoch", b"leader_epoch", "metadata", b"metadata", "offset", b"offset", "partition", b"partition"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
