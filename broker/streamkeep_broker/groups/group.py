@@ -54,6 +54,7 @@ class Offset(NamedTuple):
     leader_epoch: int
     metadata: str
     commit_time_ms: int
+    is_epoch_zero: bool = False
 
 
 class Member:
@@ -388,5 +389,5 @@ def _set_offset(group: Group, key: OffsetKey, record: OffsetRecord | None) -> No
         group.offsets.pop(partition, None)
     else:
         group.offsets[partition] = Offset(
-            record.offset, record.leader_epoch, record.metadata, record.commit_time_ms
+            record.offset, record.leader_epoch, record.metadata, record.commit_time_ms, record.is_epoch_zero
         )

@@ -98,7 +98,11 @@ def commit(
 def offset_record(item: PartitionOffset, now_ms: int) -> OffsetRecord:
     """Return the stored form of a committed offset."""
     return OffsetRecord(
-        offset=item.offset, leader_epoch=item.leader_epoch, metadata=item.metadata, commit_time_ms=now_ms
+        offset=item.offset,
+        leader_epoch=item.leader_epoch,
+        metadata=item.metadata,
+        commit_time_ms=now_ms,
+        is_epoch_zero=item.is_epoch_zero,
     )
 
 

@@ -135,10 +135,12 @@ def _request_fields(request: Message) -> Mapping[str, object]:
     from google.protobuf.json_format import MessageToDict  # imported lazily to save memory
 
     if isinstance(request, AlterUserRequest):  # Its verifier is a secret.
-        change = "create" if request.create else "set-password" if request.user.salt else "delete"
+        has_password = request.user.salt or request.user.HasField("sha512")
+        change = "create" if request.create else "set-password" if has_password else "delete"
         return {
             "user": request.user.name[:MAX_TEXT],
             "change": change,
+            **({"mechanism": request.only_mechanism[:MAX_TEXT]} if request.only_mechanism else {}),
             "validate_only": request.validate_only,
         }
     if (size := request.ByteSize()) > MAX_REQUEST_BYTES:

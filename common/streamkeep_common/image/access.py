@@ -14,6 +14,8 @@ from streamkeep_proto.v1.metadata_pb2 import (
     UserRecord,
 )
 
+SCRAM_SHA_256, SCRAM_SHA_512 = "SCRAM-SHA-256", "SCRAM-SHA-512"
+
 QUOTA_LIMITS = ("produce_bytes_per_s", "fetch_bytes_per_s", "requests_per_s", "connections")
 
 
@@ -21,7 +23,7 @@ class ScramVerifier(NamedTuple):
     """The salted hashes that a server stores to check a password (RFC 5802, section 3).
 
     A user's main verifier is for SCRAM-SHA-256. Its `sha512` field holds the user's SCRAM-SHA-512 verifier,
-    if one is stored.
+    if one is stored. The other fields are empty if a Kafka client gave the user only that one.
     """
 
     salt: bytes
@@ -36,6 +38,18 @@ class ScramVerifier(NamedTuple):
         sha512 = cls(**_scram_fields(record.sha512)) if record.HasField("sha512") else None
         verifier = cls(**_scram_fields(record), sha512=sha512)
         return verifier if any(verifier) else None
+
+    @classmethod
+    def combine(cls, parts: Mapping[str, ScramVerifier]) -> ScramVerifier | None:
+        """Return a user's main verifier, given a verifier for each mechanism, or None if there is none."""
+        if not parts:
+            return None
+        return parts.get(SCRAM_SHA_256, cls(b"", 0, b"", b""))._replace(sha512=parts.get(SCRAM_SHA_512))
+
+    def by_mechanism(self) -> dict[str, ScramVerifier]:
+        """Split a user's main verifier into one for each mechanism with which the user can log in."""
+        parts = {SCRAM_SHA_256: self._replace(sha512=None), SCRAM_SHA_512: self.sha512}
+        return {mechanism: part for mechanism, part in parts.items() if part is not None and any(part)}
 
     def to_record(self, name: str) -> UserRecord:
         sha512 = None if self.sha512 is None else Sha512Verifier(**_scram_fields(self.sha512))

@@ -15,6 +15,7 @@ from streamkeep_common.image.delta import ImageDelta
 from streamkeep_common.image.edit import ImageEdit, InvalidEditError, TopicDraft
 from streamkeep_common.image.features import (
     GROUPS_FEATURE_LEVEL,
+    KAFKA_ADMIN_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
     MIRROR_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
@@ -301,6 +302,13 @@ def _setting(edit: ImageEdit, record: SettingRecord) -> None:
     edit.draft(record.topic_id).set(record.name, record.value if record.HasField("value") else None)
 
 
+def _kafka_config(edit: ImageEdit, record: SettingRecord) -> None:
+    _check_level(edit, KAFKA_ADMIN_FEATURE_LEVEL, "a Kafka config")
+    draft = edit.draft(record.topic_id)
+    others = {name: text for name, text in draft.kafka_configs.items() if name != record.name}
+    draft.kafka_configs = others | {record.name: record.value} if record.HasField("value") else others
+
+
 def _mirror(edit: ImageEdit, record: MirrorRecord) -> None:
     _check_level(edit, MIRROR_FEATURE_LEVEL, "a mirror topic")
     draft = edit.draft(record.topic_id)
@@ -347,6 +355,7 @@ _HANDLERS: dict[str, Callable[[ImageEdit, Any], None]] = {
     "partition_change": _partition_change,
     "partition_changes": _partition_changes,
     "setting": _setting,
+    "kafka_config": _kafka_config,
     "mirror": _mirror,
     "producer_ids": _producer_ids,
     "quorum": _quorum,

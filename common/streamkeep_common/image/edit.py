@@ -22,7 +22,7 @@ class InvalidEditError(Exception):
 class TopicDraft:
     """A mutable copy of a topic's metadata. `changed` holds the indexes of new and changed partitions."""
 
-    __slots__ = ("_settings", "changed", "mirror", "name", "partitions", "topic_id", "was")
+    __slots__ = ("_settings", "changed", "kafka_configs", "mirror", "name", "partitions", "topic_id", "was")
 
     def __init__(self, topic: TopicImage) -> None:
         self.was = topic
@@ -30,6 +30,7 @@ class TopicDraft:
         self.name = topic.name
         self.partitions = list(topic.partitions)
         self.mirror = topic.mirror
+        self.kafka_configs = topic.kafka_configs
         self.changed: dict[int, None] = {}
         # Copied on the first change, because most drafts change only partitions.
         self._settings: dict[str, str] | None = None
@@ -73,6 +74,7 @@ class TopicDraft:
             partitions=partitions,
             settings=self.was.settings if settings is None else settings,
             mirror=self.mirror,
+            kafka_configs=self.kafka_configs,
         )
 
 

@@ -103,7 +103,7 @@ class TopicImage(NamedTuple):
     """One topic's metadata. `partitions[n]` is partition n, and `settings` holds only the overrides.
 
     An `internal` topic stores the cluster's own state. `mirror` is None unless the topic has taken part in
-    cross-cluster mirroring.
+    cross-cluster mirroring. `kafka_configs` holds configs as Kafka's clients gave them, and has no effect.
     """
 
     topic_id: bytes
@@ -113,6 +113,7 @@ class TopicImage(NamedTuple):
     internal: bool = False
     # This protobuf message is shared between images, so never modify it.
     mirror: MirrorRecord | None = None
+    kafka_configs: Mapping[str, str] = {}
 
     @property
     def mirror_version(self) -> int:

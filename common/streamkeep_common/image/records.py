@@ -79,6 +79,8 @@ def _topic_records(topic: TopicImage) -> Iterator[MetadataRecord]:
     yield MetadataRecord(topic=TopicRecord(topic_id=topic.topic_id, name=topic.name, internal=topic.internal))
     for name, value in sorted(topic.settings.items()):
         yield MetadataRecord(setting=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
+    for name, value in sorted(topic.kafka_configs.items()):
+        yield MetadataRecord(kafka_config=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
     for partition in topic.partitions:
         yield MetadataRecord(partition=to_partition_record(partition))
     if topic.mirror is not None:

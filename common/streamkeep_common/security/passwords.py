@@ -78,7 +78,8 @@ class Passwords:
         """
         signature = exchange.verify(client_final)
         if signature is None:
-            await self._refuse(exchange.mechanism, exchange.user, exchange.verifier)
+            hint = _SHA_512_HINT if exchange.mechanism == scram.SHA_512 else ""
+            await self._refuse(exchange.mechanism, exchange.user, exchange.verifier, hint)
         return signature, self._identity(exchange.mechanism, exchange.user, exchange.verifier)
 
     async def check(
@@ -89,10 +90,11 @@ class Passwords:
         Raises RefusedError or RpcError.
         """
         self._check_loaded()
-        verifier = self._verifier(scram.MECHANISM, user)
-        if not await run_in_thread(partial(scram.is_password_of, verifier, password)):
-            await self._refuse(scram.MECHANISM, user, verifier)
-        return self._identity(scram.MECHANISM, user, verifier)
+        mechanism = next((each for each in scram.HASHES if self._stored(each, user)), scram.MECHANISM)
+        verifier = self._verifier(mechanism, user)
+        if not await run_in_thread(partial(scram.is_password_of, verifier, password, mechanism)):
+            await self._refuse(mechanism, user, verifier)
+        return self._identity(mechanism, user, verifier)
 
     def identify(self, session: str) -> Identity:
         """Return the identity in a session token from an earlier login.
@@ -103,7 +105,7 @@ class Passwords:
         if match is None:
             raise RefusedError("the session token is malformed: log in again")
         expires_ms, user = int(match[1]), unquote(match[2])
-        verifier = self._accounts.verifier(user)
+        verifier = self._stored(scram.MECHANISM, user)
         if verifier is None or not hmac.compare_digest(session, self._session(user, verifier, expires_ms)):
             raise RefusedError("the session is invalid or has expired: log in again", user)
         return self._identity(scram.MECHANISM, user, verifier, expires_ms)
@@ -121,16 +123,15 @@ class Passwords:
 
         return Identity(principal_of(user), "scram", expires_ms, revocation)
 
-    async def _refuse(self, mechanism: str, user: str, verifier: ScramVerifier) -> NoReturn:
+    async def _refuse(self, mechanism: str, user: str, verifier: ScramVerifier, hint: str = "") -> NoReturn:
         await self._clock.sleep(FAILURE_DELAY_S)
         if self._verifier(mechanism, user) != verifier:
             raise RpcError(Status.UNAVAILABLE, "the user was changed during the login: try again")
-        hint = _SHA_512_HINT if mechanism == scram.SHA_512 else ""
         raise RefusedError(f"wrong password, or no user {user[:80]!r}{hint}", user)
 
     def _stored(self, mechanism: str, user: str) -> ScramVerifier | None:
         verifier = self._accounts.verifier(user)
-        return verifier.sha512 if verifier is not None and mechanism == scram.SHA_512 else verifier
+        return None if verifier is None else verifier.by_mechanism().get(mechanism)
 
     def _verifier(self, mechanism: str, user: str) -> ScramVerifier:
         """Return the user's stored SCRAM credentials, or fake ones if there is no such user.

@@ -16,10 +16,11 @@ from types import ModuleType
 from typing import Final
 
 from streamkeep_common.image import ScramVerifier
+from streamkeep_common.image.access import SCRAM_SHA_256, SCRAM_SHA_512
 from streamkeep_common.security.identity import RefusedError
 
-MECHANISM: Final = "SCRAM-SHA-256"
-SHA_512: Final = "SCRAM-SHA-512"
+MECHANISM: Final = SCRAM_SHA_256
+SHA_512: Final = SCRAM_SHA_512
 """The name of the SCRAM mechanism that only Kafka clients use. The SDK uses SCRAM-SHA-256."""
 HASHES: Final = {MECHANISM: "sha256", SHA_512: "sha512"}
 ITERATIONS: Final = 4_096
@@ -60,10 +61,17 @@ def make_verifier(password: str) -> ScramVerifier:
     return _derive(MECHANISM, password)._replace(sha512=_derive(SHA_512, password))
 
 
-def is_password_of(verifier: ScramVerifier, password: str) -> bool:
+def verifier_of_salted(mechanism: str, salted_password: bytes, salt: bytes, iterations: int) -> ScramVerifier:
+    """Return the verifier of a password that a client has already salted (RFC 5802, section 3)."""
+    name = HASHES[mechanism]
+    stored_key = hashlib.new(name, hmac.digest(salted_password, b"Client Key", name)).digest()
+    return ScramVerifier(salt, iterations, stored_key, hmac.digest(salted_password, b"Server Key", name))
+
+
+def is_password_of(verifier: ScramVerifier, password: str, mechanism: str = MECHANISM) -> bool:
     """Return whether the verifier was made from this password. This takes milliseconds of CPU time."""
     try:
-        derived = _derive(MECHANISM, password, verifier.iterations, verifier.salt)
+        derived = _derive(mechanism, password, verifier.iterations, verifier.salt)
     except ValueError:
         return False
     return hmac.compare_digest(derived.stored_key, verifier.stored_key)

@@ -19,6 +19,7 @@ from streamkeep_common.authorization.validation import (
 )
 from streamkeep_common.errors import InvalidRequestError, UnknownUserError, UserExistsError
 from streamkeep_common.image import (
+    KAFKA_ADMIN_FEATURE_LEVEL,
     KAFKA_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
     Acl,
@@ -26,7 +27,14 @@ from streamkeep_common.image import (
     Quota,
     ScramVerifier,
 )
-from streamkeep_common.image.access import QUOTA_LIMITS, acl_from_record, acl_to_record, quota_to_record
+from streamkeep_common.image.access import (
+    QUOTA_LIMITS,
+    SCRAM_SHA_256,
+    SCRAM_SHA_512,
+    acl_from_record,
+    acl_to_record,
+    quota_to_record,
+)
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.limits import MAX_ACLS, MAX_ITEMS_PER_REQUEST, MAX_QUOTAS, MAX_USERS
 from streamkeep_coordinator.metadata.upgrade import check_level
@@ -40,6 +48,8 @@ from streamkeep_proto.v1.authorization_pb2 import (
 )
 from streamkeep_proto.v1.metadata_pb2 import AclRecord, MetadataRecord, UserRecord
 
+_KEY_BYTES = {SCRAM_SHA_256: 32, SCRAM_SHA_512: 64}
+
 
 def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
     """Create, update or delete a user.
@@ -47,6 +57,8 @@ def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[Alter
     Repeating the request that created a user succeeds. An update replaces the credentials for both SCRAM
     mechanisms, so an update without SCRAM-SHA-512 credentials deletes the existing ones.
     """
+    if request.only_mechanism:
+        return _alter_mechanism(image, request)
     check_level(image, SECURITY_FEATURE_LEVEL, "a user")
     name, verifier = request.user.name, ScramVerifier.from_record(request.user)
     with validating():
@@ -62,6 +74,27 @@ def alter_user(image: ClusterImage, request: AlterUserRequest) -> Decision[Alter
             raise UserExistsError(f"user {name} exists")
         if known is None and not request.create:
             raise UnknownUserError(f"there is no user {name}")
+        _check_room("users", len(image.access.users) + (known is None), MAX_USERS)
+        draft.write(MetadataRecord(user=verifier.to_record(name) if verifier else UserRecord(name=name)))
+    return draft.decide(AlterUserResponse(existed=known is not None), validate_only=request.validate_only)
+
+
+def _alter_mechanism(image: ClusterImage, request: AlterUserRequest) -> Decision[AlterUserResponse]:
+    """Set or delete a user's credentials for one SCRAM mechanism, and keep those for the other."""
+    check_level(image, KAFKA_ADMIN_FEATURE_LEVEL, "a password for one SCRAM mechanism")
+    name, mechanism = request.user.name, request.only_mechanism
+    known, given = image.access.users.get(name), ScramVerifier.from_record(request.user)
+    parts = {} if known is None else known.by_mechanism()
+    parts.pop(mechanism, None)
+    with validating():
+        check_user_name(name)
+        if mechanism not in _KEY_BYTES or (given is not None and list(given.by_mechanism()) != [mechanism]):
+            raise ValueError(f"the credentials are not those of the SCRAM mechanism {mechanism[:40]!r}")
+        if given is not None:
+            parts |= given.by_mechanism()
+            check_verifier(parts[mechanism], _KEY_BYTES[mechanism])
+    verifier, draft = ScramVerifier.combine(parts), Draft(image)
+    if verifier != known:
         _check_room("users", len(image.access.users) + (known is None), MAX_USERS)
         draft.write(MetadataRecord(user=verifier.to_record(name) if verifier else UserRecord(name=name)))
     return draft.decide(AlterUserResponse(existed=known is not None), validate_only=request.validate_only)

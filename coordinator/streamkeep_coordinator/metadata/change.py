@@ -15,6 +15,7 @@ from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.settings import COMPACT, TOPIC_SETTINGS
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import find_topic
+from streamkeep_coordinator.metadata.kafka_configs import kafka_config_records
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_topic
 from streamkeep_coordinator.metadata.mirrors import check_may_change
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
@@ -81,11 +82,14 @@ def _alter(draft: Draft, item: AlterTopicSettings) -> TopicOutcome:
     check_settings_known(draft.image, {name: value for name, value in wanted.items() if value is not None})
     _check_durability(topic, topic._replace(settings=settings))
     draft.write(
+        *kafka_config_records(
+            draft.image, topic, item.kafka_configs, unset=item.unset_kafka_configs, settings=wanted
+        ),
         *(
             MetadataRecord(setting=SettingRecord(topic_id=topic.topic_id, name=name, value=value))
             for name, value in wanted.items()
             if name in changed
-        )
+        ),
     )
     draft.write(*reelect_topic(draft.image, draft.image.topics[topic.topic_id]))
     return success(draft.image.topics[topic.topic_id])

@@ -24,12 +24,14 @@ from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.find import find_topic
+from streamkeep_coordinator.metadata.kafka_configs import kafka_config_records
 from streamkeep_coordinator.metadata.limits import (
     MAX_NEW_PARTITIONS_PER_REQUEST,
     MAX_PARTITIONS_PER_CLUSTER,
 )
 from streamkeep_coordinator.metadata.mirrors import check_may_change, new_mirror, separate_producer_ids
 from streamkeep_coordinator.metadata.outcomes import outcome_of, success
+from streamkeep_coordinator.metadata.placement.assigned import place_as_assigned
 from streamkeep_coordinator.metadata.placement.placement import (
     Placed,
     Placement,
@@ -44,6 +46,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     CreateTopicsResponse,
     NewTopic,
     PartitionCount,
+    ReplicaAssignment,
     TopicOutcome,
 )
 from streamkeep_proto.v1.metadata_pb2 import MetadataRecord, PartitionRecord, SettingRecord, TopicRecord
@@ -111,9 +114,10 @@ def create_topic(
     records = [MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=new.name, internal=internal))]
     for name, value in settings.items():
         records.append(MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value)))
+    records += kafka_config_records(draft.image, topic, new.kafka_configs)
     if new.HasField("mirror"):
         records += [new_mirror(draft.image, topic, count, new.mirror), *separate_producer_ids(draft.image)]
-    draft.write(*records, *_new_partitions(draft.image, topic, count, replicas))
+    draft.write(*records, *_new_partitions(draft.image, topic, count, replicas, new.assignments))
     return success(draft.image.topics[topic_id])
 
 
@@ -159,7 +163,7 @@ def _add_partitions(draft: Draft, item: PartitionCount) -> TopicOutcome:
         )
     _check_partitions(draft, item.partitions, missing)
     replicas = topic.replication_factor
-    draft.write(*_new_partitions(draft.image, topic, missing, replicas))
+    draft.write(*_new_partitions(draft.image, topic, missing, replicas, item.assignments))
     return success(draft.image.topics[topic.topic_id])
 
 
@@ -202,8 +206,16 @@ def _replication_factor(
 
 
 def _new_partitions(
-    image: ClusterImage, topic: TopicImage, count: int, replication_factor: int
+    image: ClusterImage,
+    topic: TopicImage,
+    count: int,
+    replication_factor: int,
+    assignments: Sequence[ReplicaAssignment],
 ) -> list[MetadataRecord]:
+    if assignments:
+        chosen = place_as_assigned(image, assignments, count=count, replication_factor=replication_factor)
+        numbered = enumerate(chosen, start=len(topic.partitions))
+        return [_new_partition(image, topic.topic_id, number, placed) for number, placed in numbered]
     placement = Placement(image, topic.partitions, internal=topic.internal)
     first = len(topic.partitions)
     return [
@@ -213,7 +225,7 @@ def _new_partitions(
 
 
 def _new_partition(image: ClusterImage, topic_id: bytes, number: int, placed: Placed) -> MetadataRecord:
-    """Return the record for a new partition, led by its first replica.
+    """Return the record for a new partition, led by its first live replica.
 
     All replicas start empty, so the ISR consists of all replicas on live brokers. The other replicas catch up
     when their brokers return.
@@ -226,7 +238,7 @@ def _new_partition(image: ClusterImage, topic_id: bytes, number: int, placed: Pl
             replicas=replicas,
             directory_ids=directory_ids,
             isr=[each for each in replicas if image.is_live(each)],
-            leader=replicas[0],
+            leader=next(filter(image.is_live, replicas)),
             leader_epoch=1,
             partition_epoch=1,
         )
