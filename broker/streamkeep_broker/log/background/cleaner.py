@@ -246,6 +246,7 @@ class Cleaner:
             stamp_ms=self._time.stamp_ms(),
             delete_retention_ms=log.settings.delete_retention_ms,
             drop_below=end_offset if copied_up_to is None else copied_up_to,
+            last_offset=log.high_watermark - 1,
             live_producers=list(log.producers.by_id),
             aborted=log.transactions.aborted.overlapping(log.compacted.cleaned_end, end_offset),
         )

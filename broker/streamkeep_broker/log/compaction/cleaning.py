@@ -55,6 +55,8 @@ class CleaningTask:
 
     `now_ms` is used instead if it is later.
     """
+    last_offset: int = -1
+    """The offset of the log's last committed record, which is never removed."""
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -102,6 +104,7 @@ def clean(disk: Disk, task: CleaningTask, pace: Pace) -> Iterator[CleanedSegment
         last_batches,
         aborted,
         task.stamp_ms,
+        task.last_offset,
     )
     for group in task.groups:
         if mapped := [segment for segment in group if segment[0] < mapped_end]:

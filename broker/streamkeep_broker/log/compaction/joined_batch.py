@@ -92,8 +92,7 @@ class JoinedBatch:
         if not indexes:
             return
         first = len(self._values)
-        keys = columns.keys
-        assert keys is not None, "compaction keeps only records that have a key"
+        keys = columns.keys or [None] * len(columns)
         self._offsets += [columns.offsets[index] for index in indexes]
         self._keys += [keys[index] for index in indexes]
         self._values += [columns.values[index] for index in indexes]
@@ -149,7 +148,7 @@ class JoinedBatch:
 
 
 def _size(columns: RecordColumns, indexes: Sequence[int]) -> int:
-    keys, values = columns.keys or (), columns.values
+    keys, values = columns.keys or [None] * len(columns), columns.values
     size = sum(len(keys[index] or b"") + len(values[index] or b"") for index in indexes)
     if columns.headers:
         pairs = (pair for index in indexes for pair in columns.headers.get(index, ()))

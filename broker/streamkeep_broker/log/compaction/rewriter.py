@@ -62,6 +62,11 @@ class Rules(NamedTuple):
 
     `now_ms` is used instead if it is later.
     """
+    last_offset: int = -1
+    """The offset of the log's last record, which is kept even if it is a tombstone, a marker or has no key.
+
+    Kafka never compacts its active segment, so programs read until they have seen this offset.
+    """
 
 
 class Survivors(NamedTuple):
@@ -85,7 +90,7 @@ class Rewriter:
         self.tombstones_dropped_end = 0
         """The offset after the last tombstone or marker that was dropped."""
         self.has_tombstones = False
-        """Whether any tombstone or transaction marker was kept."""
+        """Whether a tombstone or transaction marker was kept that a later pass may drop."""
 
     def take(self, frame: bytes, header: FrameHeader) -> list[bytes]:
         """Compact the log's next batch, and return the output batches that are now complete.
@@ -93,7 +98,7 @@ class Rewriter:
         Raises CorruptDataError if its records cannot be decoded.
         """
         if header.attributes & CONTROL and self._keeps_marker(header):
-            self.has_tombstones = True
+            self.has_tombstones |= header.base_offset != self._rules.last_offset
             return [*self.finish(), flagged_frame(frame, header, COMPACTED)]
         if header.attributes & TRANSACTIONAL:
             frame = self._decided(frame, header)
@@ -103,7 +108,11 @@ class Rewriter:
         left = self._judge(header, columns)
         is_whole = len(left.indexes) == len(columns)
         is_last = self._is_producers_last(header)
-        self.has_tombstones |= bool(left.tombstones_ms)
+        if left.tombstones_ms and not self.has_tombstones:
+            self.has_tombstones = any(
+                columns.values[index] is None and columns.offsets[index] != self._rules.last_offset
+                for index in left.indexes
+            )
         if is_whole and not left.tombstones_ms and (is_last or header.records_bytes >= UNCHANGED_FROM_BYTES):
             return [*self.finish(), flagged_frame(frame, header, COMPACTED)]
         self.removed += len(columns) - len(left.indexes)
@@ -131,7 +140,11 @@ class Rewriter:
         rules = self._rules
         is_recent = rules.now_ms - header.append_time_ms < rules.delete_retention_ms
         has_needed_sequence = header.base_sequence > 0 and self._is_producers_last(header)
-        return is_recent or has_needed_sequence or header.base_offset >= rules.drop_below
+        return is_recent or has_needed_sequence or not self._may_drop(header.base_offset)
+
+    def _may_drop(self, offset: int) -> bool:
+        """Return whether a tombstone or marker at this offset may be dropped once it is old enough."""
+        return offset < self._rules.drop_below and offset != self._rules.last_offset
 
     def _is_producers_last(self, header: FrameHeader) -> bool:
         """Return whether the batch or marker may be the last one of a producer that is still active."""
@@ -153,6 +166,8 @@ class Rewriter:
     def _judge(self, header: FrameHeader, columns: RecordColumns) -> Survivors:
         rules, offsets, values = self._rules, columns.offsets, columns.values
         indexes = self._latest.survivors(columns.keys or [None] * len(columns), offsets)
+        if len(columns) and offsets[-1] == rules.last_offset and indexes[-1:] != [len(columns) - 1]:
+            indexes = [*indexes, len(columns) - 1]
         flags = header.leader_flags & TOMBSTONES_DROPPED
         tombstones = [index for index in indexes if values[index] is None]
         if not tombstones:
@@ -161,7 +176,7 @@ class Rewriter:
             return Survivors(indexes, max(rules.now_ms, rules.stamp_ms), flags)
         met_ms = header.append_time_ms
         if rules.now_ms - met_ms >= rules.delete_retention_ms:
-            dropped = {index for index in tombstones if offsets[index] < rules.drop_below}
+            dropped = {index for index in tombstones if self._may_drop(offsets[index])}
             if dropped:
                 indexes = [index for index in indexes if index not in dropped]
                 flags |= TOMBSTONES_DROPPED
