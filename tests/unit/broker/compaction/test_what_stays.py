@@ -55,7 +55,7 @@ async def test_tombstones_leave_an_idle_log_also_after_a_restart_and_then_the_cl
 ) -> None:
     host = Host(sim)
     table = make_table(await host.start(compaction_check_ms=NEVER), delete_retention_ms=10_000)
-    await table.write([(b"k", b"v"), (b"k", None)])
+    await table.write([(b"k", b"v"), (b"k", None), (b"last", b"v")])
     await table.compact()
     await table.restart(host)
     passes, left = [], []
@@ -64,7 +64,7 @@ async def test_tombstones_leave_an_idle_log_also_after_a_restart_and_then_the_cl
         await table.compact()
         left.append(await records_left(table))
         await asyncio.sleep(6)
-    assert (left, len(passes)) == ([1, 1, 0, 0, 0], 1)
+    assert (left, len(passes)) == ([2, 2, 1, 1, 1], 1)
     await table.manager.stop()
 
 
@@ -158,7 +158,7 @@ async def test_a_batch_without_room_for_offset_deltas_is_split_and_keeps_no_dele
     table = make_table(manager, segment_bytes=16 * MIB, delete_retention_ms=0)
     small = [(b"%04d" % number, b"") for number in range(2000)]
     await table.write([*small, (b"large", bytes(MAX_BATCH_BYTES - 16_200))])
-    await table.write([(b"0000", None)], producer_id=2)
+    await table.write([(b"0000", None), (b"0001", b"last")], producer_id=2)
     await table.compact(passes=2)
     await table.check()
     assert await records_left(table) == 2000
