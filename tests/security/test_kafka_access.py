@@ -99,7 +99,8 @@ async def state_of(secured):
         APIS[name] for name in ("Metadata", "Fetch", "DescribeConfigs", "OffsetFetch", "DescribeGroups")
     ]
     async with secured.connect("operator") as client:
-        return [await client.call(api, request_for(api, api.max_version)) for api in readers]
+        versions = {api: 12 if api.name == "Fetch" else api.max_version for api in readers}
+        return [await client.call(api, request_for(api, each), each) for api, each in versions.items()]
 
 
 def test_only_apis_that_reveal_nothing_or_filter_their_results_need_no_permission():
@@ -120,7 +121,8 @@ async def test_a_role_is_allowed_exactly_what_the_access_rules_say(secured, role
             for version in {api.min_version, api.max_version}:
                 own = f"{role}-{api.name}-{version}"
                 names = [(own, own)] if expected else [("orders", "orders"), ("missing", other_group)]
-                found = [await error_codes(client, api, version, *each) for each in names]
+                ids = {"topic_id": before[0].topics[0].topic_id} if api.name == "Fetch" else {}
+                found = [await error_codes(client, api, version, *each, **ids) for each in names]
                 if found[0] != found[-1] or bool(found[0] & DENIALS) == expected:
                     surprises.append((api.name, version, "allowed" if expected else "denied", found))
 

@@ -68,7 +68,7 @@ async def test_the_coordinator_authorizes_and_audits_the_client(cluster, audit_l
     [
         ("admin", methods.CREATE_TOPICS, "is not a broker"),
         ("coordinator", methods.CREATE_TOPICS, "is not a broker"),
-        ("broker", methods.ALTER_USER, "on behalf of a client"),
+        ("broker", methods.REMOVE_COORDINATOR, "on behalf of a client"),
         ("broker", methods.ALLOCATE_PRODUCER_IDS, "on behalf of a client"),
     ],
 )

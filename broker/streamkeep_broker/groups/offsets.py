@@ -33,7 +33,7 @@ from streamkeep_common.errors import (
     UnstableOffsetsError,
     to_proto,
 )
-from streamkeep_common.image import ClusterImage
+from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
 from streamkeep_common.mirroring import check_mirror_version
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
@@ -231,6 +231,8 @@ def _check_offset(image: ClusterImage, partition: Partition, item: PartitionOffs
             f"cannot commit offset {item.offset} with leader epoch {item.leader_epoch}: "
             "neither may be negative"
         )
+    if item.is_epoch_zero and image.feature_level < KAFKA_ADMIN_FEATURE_LEVEL:
+        raise InvalidRequestError(f"is_epoch_zero needs feature level {KAFKA_ADMIN_FEATURE_LEVEL}")
     if len(item.metadata.encode()) > MAX_OFFSET_METADATA_BYTES:
         raise OffsetMetadataTooLargeError(
             f"offset metadata is {len(item.metadata.encode())} bytes, more than {MAX_OFFSET_METADATA_BYTES}"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from streamkeep_broker.kafka.wire.acls import AclCreation, AclFilter
+from streamkeep_broker.kafka.wire.acls import LITERAL, AclCreation, AclFilter
 from streamkeep_common.authorization import terms
 from streamkeep_common.authorization.validation import check_acl
 from streamkeep_common.image import Acl
@@ -17,7 +17,6 @@ ANY: Final = 1
 """In a filter, matches every resource type, pattern type, operation or permission."""
 MATCH: Final = 2
 """In a filter, matches every ACL that applies to the named resource, including wildcards and prefixes."""
-LITERAL: Final = 3
 PREFIXED: Final = 4
 DENY: Final = 2
 ALLOW: Final = 3

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS, check_ignored
 from streamkeep_broker.kafka.wire.configs import (
     ConfigOperation,
     ConfigSource,
@@ -18,129 +19,132 @@ from streamkeep_broker.kafka.wire.configs import (
     IncrementalConfig,
 )
 from streamkeep_common.errors import InvalidRequestError, InvalidSettingError, UnknownSettingError
+from streamkeep_common.image import TopicImage
 from streamkeep_common.settings import TOPIC_SETTINGS
-from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS, ConfigType, TopicConfig
+from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS, ConfigType
 
 _DEFAULTS: Final = TOPIC_SETTINGS.defaults()
 
-
-IGNORED_CONFIGS: Final = (
-    "compression.gzip.level",
-    "compression.lz4.level",
-    "compression.type",
-    "compression.zstd.level",
-    "file.delete.delay.ms",
-    "flush.messages",
-    "flush.ms",
-    "follower.replication.throttled.replicas",
-    "leader.replication.throttled.replicas",
-    "local.retention.bytes",
-    "local.retention.ms",
-    "message.downconversion.enable",
-    "message.format.version",
-    "message.timestamp.difference.max.ms",
-    "preallocate",
-    "remote.log.copy.disable",
-    "remote.log.delete.on.disable",
-    "remote.storage.enable",
-    "segment.index.bytes",
-    "segment.jitter.ms",
-)
-"""Kafka's topic configs that Streamkeep lacks. They are accepted, because provisioning tools set them."""
-
-_FIXED_CONFIGS: Final = (
-    ("compression.type", "producer", ConfigType.STRING),
-    ("remote.storage.enable", "false", ConfigType.BOOLEAN),
-)
-"""Kafka topic configs that tools read but Streamkeep lacks, each with the fixed value that is reported."""
+_FIXED_CONFIGS: Final = {"compression.type": "producer", "remote.storage.enable": "false"}
+"""The ignored configs that tools read even if they were never set, each with the value that is in effect."""
 
 
 @dataclass(slots=True)
 class SettingChanges:
-    """The settings to set and to reset, and the names of the configs that were ignored."""
+    """The settings to set and to reset, and the configs from which they were translated."""
 
     set: dict[str, str] = field(default_factory=dict)
     unset: list[str] = field(default_factory=list)
-    ignored: list[str] = field(default_factory=list)
+    configs: dict[str, str] = field(default_factory=dict)
+    unset_configs: list[str] = field(default_factory=list)
+
+    @property
+    def ignored(self) -> list[str]:
+        """The names of the configs that are set, but have no effect."""
+        return [name for name in self.configs if name in IGNORED_CONFIGS]
 
 
-def setting_changes(configs: Sequence[IncrementalConfig], current: Mapping[str, str]) -> SettingChanges:
-    """Translate a client's Kafka config changes into changes to a topic's Streamkeep settings.
+def setting_changes(configs: Sequence[IncrementalConfig], topic: TopicImage | None) -> SettingChanges:
+    """Translate a client's Kafka config changes into changes to a topic, which is None if it is new.
 
-    `current` holds the settings that are explicitly set on the topic. Raises InvalidRequestError,
-    UnknownSettingError or InvalidSettingError.
+    Raises InvalidRequestError, UnknownSettingError or InvalidSettingError.
     """
     for name, count in Counter(config.name for config in configs).items():
         if count > 1:
             raise InvalidRequestError(f"The config {name[:80]} is listed more than once.")
     changes = SettingChanges()
+    current = {} if topic is None else _explicit_configs(topic.settings, topic.kafka_configs)
     for config in configs:
-        row = TOPIC_CONFIGS.get(config.name)
+        name, row = config.name, TOPIC_CONFIGS.get(config.name)
         if config.config_operation not in tuple(ConfigOperation):
             raise InvalidRequestError(f"Unknown config operation {config.config_operation}.")
-        if row is None:
-            _check_ignorable(config)
-            changes.ignored.append(config.name)
-        elif config.config_operation == ConfigOperation.DELETE:
-            changes.unset.append(row.setting)
+        if row is None and name not in IGNORED_CONFIGS:
+            raise UnknownSettingError(f"Unknown topic config name: {name[:80]}")
+        if config.config_operation == ConfigOperation.DELETE:
+            changes.unset_configs.append(name)
+            changes.unset += [] if row is None else [row.setting]
+        elif row is None:
+            changes.configs[name] = _new_value(config, IGNORED_CONFIGS[name].type, current.get(name, ""))
+            check_ignored(name, changes.configs[name])
         else:
-            changes.set[row.setting] = row.to_setting(_new_value(row, config, current))
+            changes.configs[name] = _new_value(config, row.type, current.get(name, _DEFAULTS[row.setting]))
+            changes.set[row.setting] = row.to_setting(changes.configs[name])
     return changes
 
 
-def _check_ignorable(config: IncrementalConfig) -> None:
-    if config.name not in IGNORED_CONFIGS:
-        raise UnknownSettingError(f"Unknown topic config name: {config.name[:80]}")
-    if config.name == "remote.storage.enable" and (config.value or "").strip().lower() == "true":
-        raise InvalidSettingError("remote.storage.enable cannot be true: Streamkeep has no tiered storage.")
-
-
-def _new_value(row: TopicConfig, config: IncrementalConfig, current: Mapping[str, str]) -> str:
+def _new_value(config: IncrementalConfig, kind: ConfigType, current: str) -> str:
     if config.value is None:
-        raise InvalidSettingError(f"Null value not supported for topic config {row.name}")
+        raise InvalidSettingError(f"Null value not supported for topic config {config.name}")
     if config.config_operation == ConfigOperation.SET:
-        return config.value
-    if row.type is not ConfigType.LIST:
-        raise InvalidSettingError(f"Cannot append to or subtract from {row.name}, which is not a list.")
-    items = current.get(row.setting, _DEFAULTS[row.setting]).split(",")
-    given = [item.strip() for item in config.value.split(",")]
+        return config.value.strip()
+    if kind is not ConfigType.LIST:
+        raise InvalidSettingError(f"Cannot append to or subtract from {config.name}, which is not a list.")
+    items, given = _items(current), _items(config.value)
     if config.config_operation == ConfigOperation.APPEND:
-        return ",".join(items + given)
+        return ",".join(items | given)
     return ",".join(item for item in items if item not in given)
 
 
-def describe_topic(
-    settings: Mapping[str, str], replication_factor: int
-) -> list[DescribeConfigsResourceResult]:
-    """Return a topic's DescribeConfigs entries, given the `settings` that are explicitly set on it.
+def _items(text: str) -> dict[str, None]:
+    return dict.fromkeys(filter(None, map(str.strip, text.split(","))))
 
-    The entries include synonyms and documentation. The default of `min.insync.replicas` is reported as at
-    most the replication factor, which is the value that the broker enforces. Tools would otherwise report
-    every partition with a single replica as unavailable.
+
+def _explicit_configs(settings: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
+    """Return the configs that are set on a topic, preferring the text that a Kafka client gave."""
+    rows = (row for row in TOPIC_CONFIGS.values() if row.setting in settings)
+    return {row.name: row.to_kafka(settings[row.setting]) for row in rows} | dict(given)
+
+
+def describe_topic(
+    settings: Mapping[str, str], given: Mapping[str, str], replication_factor: int
+) -> list[DescribeConfigsResourceResult]:
+    """Return a topic's DescribeConfigs entries, with synonyms and documentation.
+
+    `settings` are those that are explicitly set on it, and `given` the configs as Kafka's clients set them.
+    The default of `min.insync.replicas` is reported as at most the replication factor, which is the value
+    that the broker enforces. Tools would otherwise report every partition with a single replica as
+    unavailable.
     """
     min_insync_replicas = min(int(_DEFAULTS["min_insync_replicas"]), replication_factor)
     defaults = {**_DEFAULTS, "min_insync_replicas": str(min_insync_replicas)}
-    described = []
-    for row in TOPIC_CONFIGS.values():
-        values = [(defaults[row.setting], ConfigSource.DEFAULT)]
-        if row.setting in settings:
-            values.insert(0, (settings[row.setting], ConfigSource.TOPIC))
-        synonyms = [
-            DescribeConfigsSynonym(name=row.name, value=row.to_kafka(text), source=source)
-            for text, source in values
-        ]
-        described.append(
-            DescribeConfigsResourceResult(
-                name=row.name,
-                value=synonyms[0].value,
-                read_only=False,
-                config_source=synonyms[0].source,
-                synonyms=synonyms,
-                config_type=row.type,
-                documentation=TOPIC_SETTINGS[row.setting].doc,
-            )
+    explicit = _explicit_configs(settings, given)
+    described = [
+        _topic_config(
+            name,
+            row.type,
+            explicit.get(name),
+            row.to_kafka(defaults[row.setting]),
+            TOPIC_SETTINGS[row.setting].doc,
         )
-    return described + [read_only_config(*config, ConfigSource.DEFAULT) for config in _FIXED_CONFIGS]
+        for name, row in TOPIC_CONFIGS.items()
+    ]
+    return described + [
+        _topic_config(
+            name, row.type, explicit.get(name), _FIXED_CONFIGS.get(name), "Has no effect in Streamkeep."
+        )
+        for name, row in IGNORED_CONFIGS.items()
+        if name in explicit or name in _FIXED_CONFIGS
+    ]
+
+
+def _topic_config(
+    name: str, kind: ConfigType, value: str | None, default: str | None, documentation: str
+) -> DescribeConfigsResourceResult:
+    synonyms = [
+        DescribeConfigsSynonym(name=name, value=text, source=source)
+        for text, source in ((value, ConfigSource.TOPIC), (default, ConfigSource.DEFAULT))
+        if text is not None
+    ]
+    return DescribeConfigsResourceResult(
+        name=name,
+        value=synonyms[0].value,
+        read_only=False,
+        is_default=value is None,
+        config_source=synonyms[0].source,
+        synonyms=synonyms,
+        config_type=kind,
+        documentation=documentation,
+    )
 
 
 def read_only_config(

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -20,12 +21,17 @@ from streamkeep_broker.kafka.registry import ADVERTISED
 from streamkeep_broker.kafka.routes import Handlers, Route
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.framing import PREFIX_BYTES, RequestPrefix, decode_prefix, decode_request
-from streamkeep_broker.kafka.wire.handshake import API_VERSIONS, HANDSHAKE_KEYS, ApiVersionsResponse
-from streamkeep_broker.kafka.wire.primitives import MalformedError
+from streamkeep_broker.kafka.wire.handshake import (
+    API_VERSIONS,
+    HANDSHAKE_KEYS,
+    SASL_AUTHENTICATE,
+    ApiVersionsResponse,
+)
+from streamkeep_broker.kafka.wire.primitives import INT32, MalformedError
 from streamkeep_broker.services.budget import Budget
 from streamkeep_common.access.throttling import RECHECK_S, StreamThrottle
 from streamkeep_common.limits import KIB
-from streamkeep_common.seams import ByteStream, Headers, UnaryMethod
+from streamkeep_common.seams import ByteStream, Headers, RpcError, UnaryMethod
 from streamkeep_common.seams.network import UnaryHandler
 from streamkeep_common.tasks import AutoResetEvent
 
@@ -47,6 +53,9 @@ ABANDONED_S: Final = 5.0
 # Polling is needed because freeing memory may wake only a connection that has nothing to read.
 BUDGET_POLL_S: Final = 1.0
 """How often a connection that is paused by the broker's memory limit checks whether it can continue."""
+
+STALLED_S: Final = 5.0
+"""At the memory limit for Fetch responses, a client that reads nothing for this long is disconnected."""
 
 _logger = logging.getLogger(__name__)
 
@@ -139,7 +148,10 @@ class Connection:
     async def _serve_requests(self) -> None:
         try:
             while not self._is_closing:
-                await self._serve_request()
+                if self.login is not None and self.login.expects_bare_token:
+                    await self._serve_sasl_token(self.login)
+                else:
+                    await self._serve_request()
         except EOFError:
             self._is_closing = True
         except MalformedError as error:
@@ -149,9 +161,9 @@ class Connection:
             await self._progress.wait()
 
     async def _serve_request(self) -> None:
-        await self._stream.drain()
         if self.fetch_budget.used_bytes:
-            self.fetch_budget.release(self.fetch_budget.used_bytes)
+            await self._send_fetched()
+        await self._stream.drain()
         prefix = decode_prefix(await self._read(PREFIX_BYTES))
         route, handlers = self._route(prefix)
         if self.login is not None and not await self.login.admit(prefix):
@@ -175,6 +187,34 @@ class Connection:
             call.respond(response)
         if not route.is_pipelined:
             await asyncio.sleep(0)  # A client that sends a burst of requests must not starve other clients.
+
+    async def _send_fetched(self) -> None:
+        """Wait until the client has taken its Fetch response, and release the memory that it held."""
+        while unsent_bytes := self._stream.unsent_bytes:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(STALLED_S):
+                    await self._stream.drain()
+                break
+            if self._stream.unsent_bytes == unsent_bytes and not self.fetch_budget.has_room():
+                self.close(f"it has read nothing for {STALLED_S:.0f} s, and other consumers need the memory")
+                self._stream.abort()
+                break
+        self.fetch_budget.release(self.fetch_budget.used_bytes)
+
+    async def _serve_sasl_token(self, login: Login) -> None:
+        """Serve one message of a SASL exchange that SaslHandshake 0 began. It has a size, but no header."""
+        (size,) = INT32.unpack(await self._read(INT32.size))
+        if not 0 <= size <= SASL_AUTHENTICATE.max_request_bytes:
+            raise MalformedError(f"a SASL message cannot have {size} bytes")
+        try:
+            response = await login.authenticate(await self._read(size))
+        except RpcError as error:
+            self.close(error.detail)
+            return
+        if response.error_code:  # As in Kafka, this version can report a failure only by disconnecting.
+            self.close(response.error_message or "")
+        else:
+            self._stream.write(INT32.pack(len(response.auth_bytes)) + response.auth_bytes)
 
     async def _read(self, size: int) -> bytes:
         self._reading_since_s = self._clock.monotonic()

@@ -13,14 +13,25 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
 from streamkeep_broker.broker_services import BrokerServices
+from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.wire.errors import ErrorCode, Overrides, error_code
-from streamkeep_common.errors import StreamkeepError, raise_if_error, to_proto
+from streamkeep_common import methods
+from streamkeep_common.authorization.terms import CLUSTER
+from streamkeep_common.errors import (
+    AuthorizationFailedError,
+    NoQuorumError,
+    StreamkeepError,
+    UnavailableError,
+    raise_if_error,
+    to_proto,
+)
+from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
 from streamkeep_common.retry import RetryPolicy, call_with_retries
 from streamkeep_common.seams import CallInfo, UnaryMethod
 from streamkeep_common.seams.network import Q, R
 from streamkeep_common.security.server_calls import forwarding_headers
 from streamkeep_proto.v1 import errors_pb2 as ours
-from streamkeep_proto.v1.coordinator_pb2 import TopicOutcome
+from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterRequest, TopicOutcome
 
 T = TypeVar("T")
 
@@ -38,6 +49,8 @@ _CODES: Final[Overrides] = {
     ours.UNAVAILABLE: ErrorCode.REQUEST_TIMED_OUT,
     ours.SHUTTING_DOWN: ErrorCode.REQUEST_TIMED_OUT,
     ours.NOT_ACTIVE: ErrorCode.REQUEST_TIMED_OUT,
+    ours.ELECTION_NOT_NEEDED: ErrorCode.ELECTION_NOT_NEEDED,
+    ours.NO_REASSIGNMENT_IN_PROGRESS: ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
     ours.ELIGIBLE_LEADERS_NOT_AVAILABLE: ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE,
 }
 
@@ -53,6 +66,22 @@ class Failure:
     def of(cls, error: StreamkeepError | ours.Error) -> Failure:
         """Convert a Streamkeep error. An unreachable coordinator gives REQUEST_TIMED_OUT, as in Kafka."""
         return cls(error_code(error, _CODES), error.message)
+
+    @classmethod
+    def of_cluster(cls, error: StreamkeepError) -> Failure:
+        """Convert the error of a call that needs a permission on the cluster."""
+        if isinstance(error, AuthorizationFailedError):
+            return cls(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error.message)
+        return cls.of(error)
+
+
+SUCCESS: Final = Failure(ErrorCode.NONE)
+
+
+def cluster_denial(call: Call, operation: str) -> Failure | None:
+    """Return the authorization failure for an operation on the cluster, or None if it is allowed."""
+    code = call.check(operation, CLUSTER)
+    return Failure(code, f"this request needs the permission to {operation} the cluster") if code else None
 
 
 def bounded_timeout_ms(requested_ms: int) -> int:
@@ -88,6 +117,65 @@ class Forwarder:
 
         policy = RetryPolicy(max_wait_ms=200, budget_ms=timeout_ms)
         return await call_with_retries(attempt, clock=broker.clock, rng=broker.rng, policy=policy)
+
+    async def call_each(
+        self, method: UnaryMethod[Q, Any], requests: Sequence[Q | Failure], client: CallInfo
+    ) -> list[Failure]:
+        """Forward changes that need a permission on the cluster one by one, and return their outcomes.
+
+        Items that have already failed are not forwarded, nor is any once no coordinator can be reached.
+        """
+        outcomes, unreachable = [], None
+        for each in requests:
+            outcome = each if isinstance(each, Failure) else unreachable or SUCCESS
+            if not isinstance(each, Failure) and unreachable is None:
+                try:
+                    await self.call(method, each, client)
+                except StreamkeepError as error:
+                    outcome = Failure.of_cluster(error)
+                    unreachable = outcome if outcome.code == ErrorCode.REQUEST_TIMED_OUT else None
+            outcomes.append(outcome)
+        if SUCCESS in outcomes:
+            await self.catch_up(client)
+        return outcomes
+
+    async def current_image(self, client: CallInfo) -> ClusterImage:
+        """Return the broker's metadata once it has every change that was acknowledged before this call.
+
+        Raises StreamkeepError if the quorum cannot confirm that.
+        """
+        cluster = await self.call(methods.DESCRIBE_CLUSTER, DescribeClusterRequest(), client)
+        if cluster.stale:
+            raise NoQuorumError("the coordinators have no quorum")
+        try:
+            async with asyncio.timeout(DEFAULT_TIMEOUT_MS / 1_000):
+                await self._broker.wait_for_image(cluster.metadata_index)
+        except TimeoutError:
+            raise UnavailableError("this broker's metadata is behind the coordinators'") from None
+        return self._broker.image()
+
+    async def image_for(self, call: Call, operation: str) -> ClusterImage | Failure:
+        """Return `current_image` for a request that needs a permission on the cluster, or why it fails."""
+        try:
+            return cluster_denial(call, operation) or await self.current_image(call.info)
+        except StreamkeepError as error:
+            return Failure.of_cluster(error)
+
+    async def catch_up(self, client: CallInfo) -> None:
+        """Try to wait until the broker's metadata has the client's changes, for its next request to see."""
+        with suppress(StreamkeepError):  # The changes are committed, even if this broker is behind.
+            await self.current_image(client)
+
+    def check_level(self, what: str) -> Failure | None:
+        """Return a failure if a coordinator could be too old for `what`, and would ignore it."""
+        level = self._broker.image().feature_level
+        if level >= KAFKA_ADMIN_FEATURE_LEVEL:
+            return None
+        return Failure(
+            ErrorCode.INVALID_REQUEST,
+            f"{what} needs feature level {KAFKA_ADMIN_FEATURE_LEVEL}, and the cluster is at {level}: raise "
+            "it with `streamctl cluster upgrade`",
+        )
 
     async def change_topics(
         self,

@@ -127,8 +127,14 @@ class Login:
         """
         self._mechanism = ""
         self._is_exchanging = False
+        self._has_bare_tokens = False
         self._scram: scram.ServerExchange | None = None
         self._unauthenticated_bytes = 0
+
+    @property
+    def expects_bare_token(self) -> bool:
+        """Whether the client's next message is a SASL token without a request header."""
+        return self._is_exchanging and self._has_bare_tokens
 
     async def watch(self, serving: Awaitable[None]) -> None:
         """Run `serving`, the coroutine that serves the connection, and enforce authentication on it.
@@ -168,8 +174,8 @@ class Login:
                 raise MalformedError(f"more than {UNAUTHENTICATED_BYTES} bytes came before authentication")
         return True
 
-    def handshake(self, mechanism: str) -> SaslHandshakeResponse:
-        """Start a SASL exchange.
+    def handshake(self, mechanism: str, *, has_bare_tokens: bool) -> SaslHandshakeResponse:
+        """Start a SASL exchange. With `has_bare_tokens`, its messages are not SaslAuthenticate requests.
 
         An authenticated client may re-authenticate with the same mechanism (KIP-368).
         """
@@ -181,6 +187,7 @@ class Login:
             self._security.refuse(self.info, "none", f"the SASL mechanism {mechanism[:40]!r} is not accepted")
         else:
             self._mechanism, self._is_exchanging, self._scram = mechanism, True, None
+            self._has_bare_tokens = has_bare_tokens
         return SaslHandshakeResponse(error_code=error, mechanisms=offered)
 
     async def authenticate(self, message: bytes) -> SaslAuthenticateResponse:

@@ -8,6 +8,7 @@ from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.handlers.acls import AclHandlers
 from streamkeep_broker.kafka.handlers.configs import ConfigHandlers
 from streamkeep_broker.kafka.handlers.consumer_groups import ConsumerGroupHandlers
+from streamkeep_broker.kafka.handlers.elections import ElectionHandlers
 from streamkeep_broker.kafka.handlers.group_offsets import GroupOffsetHandlers
 from streamkeep_broker.kafka.handlers.groups import (
     CoordinatorHandlers,
@@ -18,10 +19,14 @@ from streamkeep_broker.kafka.handlers.log_dirs import LogDirHandlers
 from streamkeep_broker.kafka.handlers.log_offsets import LogOffsetHandlers
 from streamkeep_broker.kafka.handlers.metadata import MetadataHandlers
 from streamkeep_broker.kafka.handlers.producers import ProducerHandlers
+from streamkeep_broker.kafka.handlers.quorum import QuorumHandlers
+from streamkeep_broker.kafka.handlers.quotas import QuotaHandlers
+from streamkeep_broker.kafka.handlers.reassignments import ReassignmentHandlers
 from streamkeep_broker.kafka.handlers.records import RecordHandlers
 from streamkeep_broker.kafka.handlers.sasl import SaslHandlers
 from streamkeep_broker.kafka.handlers.topics import TopicHandlers
 from streamkeep_broker.kafka.handlers.transactions import TransactionHandlers
+from streamkeep_broker.kafka.handlers.users import UserHandlers
 from streamkeep_broker.kafka.routes import BEFORE_AUTHENTICATION, Handlers, Route, handles
 from streamkeep_broker.kafka.wire.handshake import (
     API_VERSIONS,
@@ -71,6 +76,11 @@ FAMILIES: Final[tuple[type[Handlers], ...]] = (
     ConfigHandlers,
     LogDirHandlers,
     AclHandlers,
+    UserHandlers,
+    QuotaHandlers,
+    ReassignmentHandlers,
+    ElectionHandlers,
+    QuorumHandlers,
 )
 
 ROUTES: Final[tuple[Route, ...]] = tuple(
@@ -78,7 +88,7 @@ ROUTES: Final[tuple[Route, ...]] = tuple(
 )
 
 ADVERTISED: Final[tuple[ApiVersion, ...]] = tuple(
-    ApiVersion(api_key=api.key, min_version=api.min_advertised_version, max_version=api.max_version)
+    ApiVersion(api_key=api.key, min_version=api.min_version, max_version=api.max_version)
     for api in (route.api for route in ROUTES)
 )
 

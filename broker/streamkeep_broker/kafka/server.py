@@ -46,7 +46,7 @@ class KafkaServer:
     ) -> None:
         families = [family(broker) for family in FAMILIES]
         routes = {route.api.key: (route, each) for each in families for route in each.routes()}
-        limit_bytes = broker.budget.limit_bytes
+        limit_bytes = broker.budget.limit_bytes // 2  # The rest is for the batches being read and converted.
         self._shared = Shared(
             broker,
             routes=routes,

@@ -262,6 +262,11 @@ class ByteStream(Protocol):
         """A future that completes when the connection has closed. Do not cancel it."""
         ...
 
+    @property
+    def unsent_bytes(self) -> int:
+        """How much of the written data is still in this process's memory."""
+        ...
+
     async def read(self, size: int) -> bytes:
         """Read exactly `size` bytes, or raise EOFError if the client disconnected before sending that many.
 

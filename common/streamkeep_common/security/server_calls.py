@@ -37,6 +37,13 @@ _FORWARDED_CALLS: Final = frozenset(
         methods.DESCRIBE_PROCESS_SETTINGS,
         methods.LIST_ACLS,
         methods.ALTER_ACLS,
+        methods.ALTER_USER,
+        methods.LIST_QUOTAS,
+        methods.ALTER_QUOTA,
+        methods.REASSIGN_PARTITIONS,
+        methods.ELECT_LEADERS,
+        methods.DESCRIBE_CLUSTER,
+        methods.DESCRIBE_QUORUM,
         methods.FIND_GROUP_HOSTS,
         methods.FIND_TRANSACTION_HOSTS,
     )

@@ -5,7 +5,7 @@ from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
 from streamkeep import Admin
-from streamkeep_broker.kafka.wire.records import FETCH, READ_COMMITTED
+from streamkeep_broker.kafka.wire.records import READ_COMMITTED
 from streamkeep_broker.log import retention_clock
 from streamkeep_broker.log.compaction import rewriter
 from streamkeep_broker.transactions import machine
@@ -22,7 +22,7 @@ from tests.sim.kafka_transactions.producer import (
     ProducerModel,
 )
 from tests.sim.seed_run import Result, run_story, until
-from tests.support.kafka.batches import fetch_request, rows_by_offset
+from tests.support.kafka.batches import FETCH_BY_NAME, fetch_request, rows_by_offset
 from tests.support.kafka.group_member import committed
 from tests.support.kafka.simulated import LISTENER, KafkaWorld
 
@@ -106,7 +106,7 @@ class KafkaTransactionsWorld(KafkaWorld):
         topic, index = partition
         client = self.connect(self.image().topic(topic).partitions[index].leader)
         request = fetch_request(topic, {index: 0}, isolation_level=READ_COMMITTED)
-        found = (await client.call(FETCH, request)).responses[0].partitions[0]
+        found = (await client.call(FETCH_BY_NAME, request)).responses[0].partitions[0]
         assert (found.error_code, found.last_stable_offset) == (0, found.high_watermark), f"{partition} hangs"
         return [row.value for row in rows_by_offset(found.records).values()]
 

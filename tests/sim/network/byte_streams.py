@@ -82,6 +82,9 @@ class Pipe:
     def get_extra_info(self, name):
         return ("10.0.0.1", 1) if name == "peername" else None
 
+    def get_write_buffer_size(self):
+        return len(self._to_client)
+
     def is_closing(self):
         return self._is_closing
 

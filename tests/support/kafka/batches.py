@@ -1,6 +1,7 @@
 """Builds and reads Kafka record batches with kafka-python, independently of the broker's converter."""
 
 import struct
+from dataclasses import replace
 from typing import NamedTuple
 
 from crc32c import crc32c
@@ -18,6 +19,7 @@ from streamkeep_broker.kafka.wire.records import (
     ProduceRequest,
     TopicProduceData,
 )
+from streamkeep_broker.kafka.wire.schema import NO_UUID
 from streamkeep_common.records import CODEC_MASK, Codec, compress, decompress
 
 TIME_MS = 1_700_000_000_000
@@ -73,12 +75,16 @@ def rows_by_offset(data):
     }
 
 
+FETCH_BY_NAME = replace(FETCH, max_version=12)
+"""The versions of Fetch that need no topic id."""
+
+
 def produce_request(topic, batch, *, partition=0, acks=-1):
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=partition, records=batch)])
     return ProduceRequest(acks=acks, timeout_ms=30_000, topic_data=[data])
 
 
-def fetch_request(topic, offsets, *, partition_max_bytes=2**20, leader_epoch=-1, **fields):
+def fetch_request(topic, offsets, *, topic_id=NO_UUID, partition_max_bytes=2**20, leader_epoch=-1, **fields):
     """Return a request for the partitions in `offsets`, which by default does not wait."""
     partitions = [
         FetchPartition(
@@ -90,7 +96,7 @@ def fetch_request(topic, offsets, *, partition_max_bytes=2**20, leader_epoch=-1,
         for index, offset in offsets.items()
     ]
     fields = {"max_wait_ms": 0, "min_bytes": 1, "max_bytes": 2**26, **fields}
-    return FetchRequest(topics=[FetchTopic(topic=topic, partitions=partitions)], **fields)
+    return FetchRequest(topics=[FetchTopic(topic=topic, topic_id=topic_id, partitions=partitions)], **fields)
 
 
 async def produce(client, topic, batch, *, version=None, **options):
@@ -99,7 +105,7 @@ async def produce(client, topic, batch, *, version=None, **options):
     return response.responses[0].partition_responses[0]
 
 
-async def fetch(client, topic, offset=0, *, version=None, **options):
+async def fetch(client, topic, offset=0, *, version=FETCH_BY_NAME.max_version, **options):
     """Fetch partition 0 with a RawClient, and return its response."""
     response = await client.call(FETCH, fetch_request(topic, {0: offset}, **options), version)
     return response.responses[0].partitions[0]

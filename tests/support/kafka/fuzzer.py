@@ -7,6 +7,7 @@ ordinary requests, so that they get past the first checks. Then their values or 
 import argparse
 import asyncio
 import logging
+import math
 import random
 import resource
 import sys
@@ -30,6 +31,7 @@ from streamkeep_broker.kafka.records.produced import convert_produced
 from streamkeep_broker.kafka.registry import ROUTES
 from streamkeep_broker.kafka.wire.framing import PREFIX_BYTES, decode_request
 from streamkeep_broker.kafka.wire.groups import FIND_COORDINATOR, TRANSACTION_KEY, FindCoordinatorRequest
+from streamkeep_broker.kafka.wire.handshake import SASL_HANDSHAKE, SaslHandshakeRequest
 from streamkeep_broker.kafka.wire.metadata import METADATA, MetadataRequest
 from streamkeep_broker.kafka.wire.primitives import MalformedError
 from streamkeep_broker.kafka.wire.schema import fixed_format, item_kind
@@ -50,6 +52,7 @@ ADDRESS_SPACE_BYTES = 2_048 * MIB
 """In a long run, a larger allocation fails at once, even if its pages would never be touched."""
 
 _TEXTS = ["", "a", "orders", "__consumer_offsets", "1", "-1", "x" * 250, "ü" * 16_383, "a b\n\0", "compact"]
+_TEXTS += ["*", "client-id", "ip", "compression.type"]
 _LENGTHS = [
     b"\xff\xff\xff\xff",
     b"\x7f\xff\xff\xff",
@@ -81,6 +84,8 @@ def damaged(data, rng):
 
 
 def odd_number(code, rng):
+    if code == "d":
+        return rng.choice([-1.0, 0.0, 0.5, 1.0, 2.0**63, 1e300, math.inf, math.nan])
     limit = 2 ** ({"b": 8, "h": 16, "i": 32, "q": 64}[code] - 1)
     return rng.choice([-limit, -2, -1, 0, 1, 2, 3, 4, 100, limit - 1, rng.randrange(-limit, limit)])
 
@@ -152,7 +157,8 @@ def fuzz_codec(seed, inputs=3_000):
             else:
                 counts["requests decoded"] += 1
                 again = encode_request(api, decoded, version)[PREFIX_BYTES:]
-                assert decode_request(api, version, again)[1] == decoded
+                # As text, because NaN does not equal itself.
+                assert repr(decode_request(api, version, again)[1]) == repr(decoded)
     return counts
 
 
@@ -177,6 +183,36 @@ def fuzz_batches(seed, inputs=2_000):
     return counts
 
 
+def fuzz_logins(seed, inputs=60):
+    """Damaged tokens after SaslHandshake 0, which have no request header, never log a client in."""
+    rng, counts = random.Random(seed), Counter()
+    tokens = {"PLAIN": b"\0nobody\0password", "SCRAM-SHA-256": b"n,,n=nobody,r=nonce"}
+
+    async def story(world):
+        for _ in range(inputs):
+            client, mechanism = world.connect(), rng.choice(list(tokens))
+            await client.call(SASL_HANDSHAKE, SaslHandshakeRequest(mechanism=mechanism), 0)
+            for _ in range(2):
+                token = damaged(tokens[mechanism], rng)
+                data = len(token).to_bytes(4) + token
+                client.writer.write(damaged(data, rng) if rng.random() < 0.3 else data)
+            client.send(METADATA, MetadataRequest(topics=[]))
+            with suppress(ConnectionError):
+                while True:
+                    assert (await client.receive_bytes()).startswith(b"r="), "only a challenge may be sent"
+                    counts["logins challenged"] += 1
+            counts["logins refused"] += 1
+            await client.close()
+
+    listener = {"tls_mode": "off", "authentication": "scram", "sasl_plaintext": "on"}
+    with _logged_errors() as errors:
+        run_kafka_world(
+            story, seed=seed, broker_settings={f"listeners.kafka.{k}": v for k, v in listener.items()}
+        )
+    assert not errors, "\n".join(errors)
+    return counts
+
+
 def _finish(steps):
     while True:
         try:
@@ -192,6 +228,7 @@ def fuzz_connections(seed, inputs=400):
     async def story(world):
         await world.admin.create_topic("orders", partitions=2)
         bystander, values = world.connect(), ordinary_values("orders", "readers")
+        values["topic_id"] = world.broker.watch.image.topic("orders").topic_id
         await bystander.call(
             FIND_COORDINATOR, FindCoordinatorRequest(key_type=TRANSACTION_KEY, key="copier"), 3
         )
@@ -269,7 +306,7 @@ def _logged_errors():
         logging.getLogger().removeHandler(handler)
 
 
-TARGETS = (fuzz_codec, fuzz_batches, fuzz_connections)
+TARGETS = (fuzz_codec, fuzz_batches, fuzz_logins, fuzz_connections)
 
 
 def _peak_bytes():

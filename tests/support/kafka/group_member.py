@@ -58,7 +58,7 @@ class RawMember:
             self.client,
             self.group,
             positions,
-            version=self._version(offsets.OFFSET_COMMIT),
+            version=max(self._version(offsets.OFFSET_COMMIT), 1),  # Version 0 cannot name a member.
             generation_id_or_member_epoch=self.generation,
             member_id=self.member_id,
             group_instance_id=self.instance_id,

@@ -3,6 +3,7 @@
 import dataclasses
 
 from streamkeep_broker.kafka.records.batches import BatchHeader, pack_batch
+from streamkeep_broker.kafka.wire.replicas import ElectLeadersRequest
 from streamkeep_broker.kafka.wire.schema import NO_UUID, fields_of, fixed_format, item_kind
 
 
@@ -48,6 +49,14 @@ def ordinary_values(topic, group):
         "subscribed_topic_names": topic,
         "group_ids": group,
         **dict.fromkeys(["transactional_ids", "v3_and_below_transactional_id"], group),
+        **dict.fromkeys(["replicas", "broker_ids", "mechanism"], 1),
+        **dict.fromkeys(["entity_name", "match"], group),
+        **dict.fromkeys(["salt", "salted_password"], bytes(32)),
+        "iterations": 4_096,
+        "entity_type": "user",
+        "ops.key": "producer_byte_rate",
+        "ops.value": 1_000_000,
+        "topic_name": "__cluster_metadata",
         "count": 2,
         "resource_type": 2,
         "protocol_type": "consumer",
@@ -81,7 +90,8 @@ def build(cls, version, values, vary=lambda field, kind, value: value, parent=""
     def value_of(field):
         if (inner := item_kind(field.kind)) is None:
             return one(field, field.kind)
-        length = vary(field, field.kind, int(field.name not in _EMPTY))
+        is_empty = field.name in _EMPTY and cls is not ElectLeadersRequest
+        length = vary(field, field.kind, int(not is_empty))
         return None if length is None else [one(field, inner) for _ in range(length)]
 
     return cls(**{field.name: value_of(field) for field in fields_of(cls, version)})

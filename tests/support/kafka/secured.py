@@ -35,6 +35,10 @@ class SecuredCluster:
     metrics_address: str
     audit_log: Path
 
+    @property
+    def coordinator_audit_log(self):
+        return self.audit_log.with_name("coordinator-audit.jsonl")
+
     def tls(self, name=None, **options):
         """Return a client's TLS context, with a certificate for `name` if one is given."""
         context = ssl.create_default_context(cafile=self.authority.ca_file)
@@ -68,7 +72,11 @@ def secured_cluster(folder):
         "listeners.plaintext.sasl_plaintext": "on",
     }
     with (
-        Cluster(secure=True, coordinator_settings=common, broker_settings=common | own) as cluster,
+        Cluster(
+            secure=True,
+            coordinator_settings=common | {"audit_log": str(folder / "coordinator-audit.jsonl")},
+            broker_settings=common | own,
+        ) as cluster,
         blocking.Admin(cluster.bootstrap, tls=cluster.tls) as admin,
     ):
         authority = Authority(Path(cluster.tls.ca_file).parent)

@@ -3,120 +3,59 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.conversions import Conversions
 from streamkeep_broker.kafka.data_path.lookup import claimed_epoch, find_partition
+from streamkeep_broker.kafka.data_path.readers import ConnectionReaders, Reader
 from streamkeep_broker.kafka.endpoints import endpoints
-from streamkeep_broker.kafka.records.batches import CONTROL_BATCH_BYTES
 from streamkeep_broker.kafka.records.cache import BatchCache, BatchKey
-from streamkeep_broker.kafka.records.fetched import FetchedBatch, convert_frame, convert_marker, gap_batch
+from streamkeep_broker.kafka.records.fetched import FetchedBatch, convert_frame, convert_marker, empty_batch
 from streamkeep_broker.kafka.wire.errors import ErrorCode, Overrides, error_code
 from streamkeep_broker.kafka.wire.records import (
     FetchableTopicResponse,
     FetchPartition,
     FetchRequest,
     FetchResponse,
+    FetchTopic,
     PartitionData,
     hide_storage_errors,
     is_read_committed,
 )
-from streamkeep_broker.log.read import ReadCursor
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.read_failures import read_failure
 from streamkeep_common.authorization.quotas import FETCH_BYTES
 from streamkeep_common.authorization.terms import READ, TOPIC
 from streamkeep_common.errors import CorruptBatchError, CorruptLogError, StreamkeepError
-from streamkeep_common.limits import MIB
+from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.records import CONTROL, FRAME_HEADER_BYTES, FrameHeader, unpack_header
 from streamkeep_common.records.markers import AbortedBatches
-from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1 import errors_pb2
 
 MAX_RESPONSE_BYTES: Final = 4 * MIB
 FRAMES_AT_ONCE: Final = 200
 """A Fetch request lets other tasks run after this many batches. Cached reads would otherwise never yield."""
-READER_LIFETIME_REQUESTS: Final = 128
-"""A connection drops its read position in a partition after this many consecutive Fetch requests omit it."""
+MAX_SKIPPED_BYTES: Final = 64 * MIB
+"""How much of a log, such as an aborted transaction, one Fetch request skips in search of a record."""
+SMALL_BATCH_BYTES: Final = 16 * KIB
+"""A response may begin with a batch of this size even at the memory limit. A socket takes it at once."""
+MEMORY_POLL_S: Final = 0.05
+"""How often a Fetch request that needs or holds memory looks at the broker's memory limit while it waits."""
+READS_AT_ONCE: Final = 4
+"""How many Fetch requests read from one log directory at a time. Each may hold a batch of 8 MiB."""
 
 _STORAGE_ERROR_SINCE: Final = 6
+_TOPIC_IDS_SINCE: Final = 13
 _OVERRIDES: Final[Overrides] = {errors_pb2.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR}
 """Makes Fetch report a corrupt log as KAFKA_STORAGE_ERROR.
 
 Consumers retry after that error, and so reach the replica that takes over from the corrupt one.
 """
-_NO_RECORDS: Final = FetchedBatch(b"", ends_in_gap=True)
-
-
-class _Reader:
-    """A Kafka connection's read position in one partition.
-
-    The position is valid for as long as this reader is registered with the partition.
-    """
-
-    __slots__ = ("_readers", "cursor", "error", "last_served", "partition", "request_number")
-
-    def __init__(self, readers: ConnectionReaders, partition: Partition) -> None:
-        self._readers = readers
-        self.partition = partition
-        self.cursor = ReadCursor()
-        self.error: StreamkeepError | None = None
-        self.request_number = 0
-        """The number of the connection's last Fetch request that included the partition."""
-        self.last_served = (0, 0)
-        """The number of the last Fetch request that returned records of the partition, and their size."""
-
-    def moved(self) -> None:
-        if self.request_number == self._readers.request_number:
-            self._readers.changed.set()
-
-    def ended(self, error: StreamkeepError) -> None:
-        self.error = error
-        self._readers.forget(self)
-        self.moved()
-
-    def image_changed(self) -> None:
-        """Ignore a metadata change, because each Fetch request looks up the preferred read replica itself."""
-
-
-class ConnectionReaders:
-    """The partition readers of one Kafka connection, which serves one Fetch request at a time."""
-
-    def __init__(self) -> None:
-        self.changed = AutoResetEvent()
-        self.request_number = 0
-        self._readers: dict[Partition, _Reader] = {}
-
-    def begin_request(self) -> None:
-        self.request_number += 1
-        if self.request_number % READER_LIFETIME_REQUESTS == 0:
-            for reader in list(self._readers.values()):
-                if reader.request_number < self.request_number - READER_LIFETIME_REQUESTS:
-                    self.forget(reader)
-
-    def of(self, partition: Partition) -> _Reader:
-        """Return this connection's reader for the partition, creating it if needed.
-
-        New records in the partition will then wake the Fetch request that is in progress.
-        """
-        reader = self._readers.get(partition)
-        if reader is None:
-            reader = self._readers[partition] = _Reader(self, partition)
-            partition.add_reader(reader)
-        reader.request_number = self.request_number
-        return reader
-
-    def forget(self, reader: _Reader) -> None:
-        reader.partition.remove_reader(reader)
-        del self._readers[reader.partition]
-
-    def close(self) -> None:
-        for reader in list(self._readers.values()):
-            self.forget(reader)
 
 
 @dataclass(slots=True)
@@ -124,16 +63,15 @@ class _Item:
     """A partition that the request reads, with what has been read so far."""
 
     topic: str
-    reader: _Reader
+    reader: Reader
     response: PartitionData
     next_offset: int
     room_bytes: int
     batches: list[bytes] = field(default_factory=list)
-    gap: FrameHeader | None = None
-    """The header of the last batch read, if that batch ends in offsets without records, as after compaction.
-
-    The response then gets a placeholder batch that moves the consumer past those offsets.
-    """
+    skipped: FrameHeader | None = None
+    """The last stored batch that had no record for the consumer, for example after compaction."""
+    lacks_memory: bool = False
+    """Whether the response's first batch has to wait until other responses have been sent."""
 
 
 class Fetch:
@@ -146,12 +84,15 @@ class Fetch:
         request: FetchRequest,
         conversions: Conversions,
         cache: BatchCache,
+        *,
+        read_slots: Mapping[Path, asyncio.Semaphore],
     ) -> None:
         self._broker = broker
         self._call = call
         self._request = request
         self._conversions = conversions
         self._cache = cache
+        self._read_slots = read_slots
         self._readers = call.connection.state(ConnectionReaders)
         self._budget = call.connection.fetch_budget
         self._is_committed = is_read_committed(request.isolation_level)
@@ -162,6 +103,7 @@ class Fetch:
             request.max_bytes, MAX_RESPONSE_BYTES, quota.value if quota else request.max_bytes
         )
         self._read_bytes = 0
+        self._skipped_bytes = 0
         self._frames = 0
         self._is_due = False
         """Whether the response must not wait for more data."""
@@ -169,7 +111,7 @@ class Fetch:
     async def run(self) -> FetchResponse:
         deadline_s = self._broker.clock.monotonic() + self._request.max_wait_ms / 1_000
         self._readers.begin_request()
-        responses = [self._open_topic(each.topic, each.partitions) for each in self._request.topics]
+        responses = [self._open_topic(each) for each in self._request.topics]
         if self._past_the_end:
             await self._confirm_out_of_range()
         # Read the least recently served partition first, because only the first batch may be oversized.
@@ -179,8 +121,10 @@ class Fetch:
                 if self._has_news(item):
                     await self._read(item)
             wait_s = deadline_s - self._broker.clock.monotonic()
-            if self._is_due or self._read_bytes >= self._request.min_bytes or wait_s <= 0:
+            if self._is_complete() or wait_s <= 0:
                 break
+            if self._read_bytes or any(item.lacks_memory for item in self._items):
+                wait_s = min(wait_s, MEMORY_POLL_S)
             await self._readers.changed.wait(wait_s)
         self._finish()
         if self._call.version < _STORAGE_ERROR_SINCE:
@@ -192,12 +136,22 @@ class Fetch:
         self._is_due = True
         self._readers.changed.set()
 
+    def _is_complete(self) -> bool:
+        if self._is_due or self._read_bytes >= self._request.min_bytes:
+            return True
+        return self._read_bytes > 0 and not self._budget.has_room()  # Others need the memory that it holds.
+
     # --- checking ---
 
-    def _open_topic(self, topic: str, partitions: Sequence[FetchPartition]) -> FetchableTopicResponse:
-        refusal = self._call.check(READ, TOPIC, topic)
+    def _open_topic(self, wanted: FetchTopic) -> FetchableTopicResponse:
+        if self._call.version < _TOPIC_IDS_SINCE:
+            topic, refusal = wanted.topic, self._call.check(READ, TOPIC, wanted.topic)
+        elif (known := self._broker.image().topics.get(wanted.topic_id)) is not None:
+            topic, refusal = known.name, self._call.check(READ, TOPIC, known.name)
+        else:
+            topic, refusal = "", ErrorCode.UNKNOWN_TOPIC_ID
         responses = []
-        for asked in partitions:
+        for asked in wanted.partitions:
             response = PartitionData(partition_index=asked.partition)
             try:
                 response.error_code = refusal or self._open(topic, asked, response)
@@ -205,7 +159,7 @@ class Fetch:
                 response.error_code = error_code(error, _OVERRIDES)
             self._is_due |= bool(response.error_code) or response.preferred_read_replica >= 0
             responses.append(response)
-        return FetchableTopicResponse(topic=topic, partitions=responses)
+        return FetchableTopicResponse(topic=topic, topic_id=wanted.topic_id, partitions=responses)
 
     def _open(self, topic: str, asked: FetchPartition, response: PartitionData) -> ErrorCode:
         """Validate one partition of the Fetch request, and add it to the partitions to read.
@@ -255,15 +209,20 @@ class Fetch:
     def _has_news(self, item: _Item) -> bool:
         if item.response.error_code:
             return False
-        return item.reader.error is not None or item.next_offset < self._end_offset(item)
+        if item.reader.error is not None:
+            return True
+        item.lacks_memory = item.lacks_memory and not self._budget.has_room()
+        return not item.lacks_memory and item.next_offset < self._end_offset(item)
 
     async def _read(self, item: _Item) -> None:
         """Read batches from one partition until its end, or until a size limit of the request is reached."""
         reader, response = item.reader, item.response
         response.error_code = self._call.check(READ, TOPIC, item.topic)  # ACLs may change during the wait.
         try:
-            while not (response.error_code or reader.error) and await self._read_slice(item):
-                pass
+            has_more = not response.error_code
+            while has_more:
+                async with self._read_slots[reader.partition.log.path.parent]:
+                    has_more = reader.error is None and await self._read_slice(item)
         except (StreamkeepError, OSError) as error:
             if reader.error is None:  # Otherwise the log may have been truncated during the read.
                 response.error_code = error_code(read_failure(reader.partition, error), _OVERRIDES)
@@ -271,7 +230,7 @@ class Fetch:
             response.error_code = error_code(reader.error, _OVERRIDES)
         if response.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and not reader.partition.leads:
             response.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        self._is_due |= bool(response.error_code)
+        self._is_due |= bool(response.error_code) or self._needs_empty_batch(item)
 
     async def _read_slice(self, item: _Item) -> bool:
         """Add the next chunk of the partition's log to the response. Returns whether to read more."""
@@ -287,7 +246,7 @@ class Fetch:
         while at < len(data):
             header = unpack_header(data, at)
             if not await self._add_frame(item, header, data, at, hidden):
-                self._is_due = True
+                self._is_due |= not item.lacks_memory
                 return False
             at += header.frame_bytes
             self._frames += 1
@@ -300,30 +259,52 @@ class Fetch:
     ) -> bool:
         """Add the stored batch at position `at` of `data` to the response, and return whether it fit.
 
-        The first batch of a response is added even if it exceeds the size limits (KIP-74).
+        The first batch of a response is added even if it exceeds the request's size limits (KIP-74).
         """
-        room_bytes = self._room_for(item) if self._read_bytes else None
-        size_bytes = header.frame_bytes
-        if room_bytes is not None and size_bytes > room_bytes:
-            return False
         if header.attributes & CONTROL:
             batch = FetchedBatch(convert_marker(header))
         elif not header.record_count or (hidden is not None and header in hidden):
-            batch = _NO_RECORDS
+            return self._skip(item, header)
+        elif not self._fits(item, header.frame_bytes):
+            return False
         else:
             log_key = item.reader.partition.log.key
             key = log_key, header.base_offset, header.leader_epoch, header.records_crc32c
             batch = self._cache.get(key) or await self._convert(key, header, data, at)
-            size_bytes = len(batch.data) + (CONTROL_BATCH_BYTES if batch.ends_in_gap else 0)
-            if room_bytes is not None and size_bytes > room_bytes:
-                return False
+        if header.next_offset - batch.trailing_gap <= item.next_offset:  # The consumer has all its records.
+            return self._skip(item, header)
+        size_bytes = len(batch.data)
+        if not self._fits(item, size_bytes):
+            return False
         item.batches.append(batch.data)
-        item.next_offset, item.gap = header.next_offset, header if batch.ends_in_gap else None
+        item.next_offset = header.next_offset
         item.room_bytes -= size_bytes
         self._room_bytes -= size_bytes
         self._read_bytes += size_bytes
         self._budget.charge(size_bytes)
         return True
+
+    def _fits(self, item: _Item, size_bytes: int) -> bool:
+        if self._read_bytes:
+            return size_bytes <= self._room_for(item)
+        item.lacks_memory = size_bytes > SMALL_BATCH_BYTES and not self._budget.has_room()
+        return not item.lacks_memory
+
+    def _skip(self, item: _Item, header: FrameHeader) -> bool:
+        """Pass over a stored batch that has no record for the consumer, and return whether to read on."""
+        item.next_offset, item.skipped = header.next_offset, header
+        self._skipped_bytes += header.frame_bytes
+        return self._skipped_bytes < (MAX_RESPONSE_BYTES if self._read_bytes else MAX_SKIPPED_BYTES)
+
+    def _needs_empty_batch(self, item: _Item) -> bool:
+        """Return whether only a batch without records can move the consumer past what was skipped.
+
+        Several clients mishandle such batches, so none is sent if a record can do that, now or in the next
+        response.
+        """
+        if item.batches or item.skipped is None:
+            return False
+        return item.next_offset >= self._end_offset(item) or self._skipped_bytes >= MAX_SKIPPED_BYTES
 
     async def _convert(self, key: BatchKey, header: FrameHeader, data: bytes, at: int) -> FetchedBatch:
         steps = convert_frame(header, data[at + FRAME_HEADER_BYTES : at + header.frame_bytes])
@@ -344,9 +325,9 @@ class Fetch:
             if response.error_code:
                 continue
             _set_watermarks(response, partition)
+            if item.skipped is not None and self._needs_empty_batch(item):
+                item.batches.append(empty_batch(item.skipped))
             if item.batches:
-                if item.gap is not None:
-                    item.batches.append(gap_batch(item.gap))
                 response.records = b"".join(item.batches)
                 item.reader.last_served = self._readers.request_number, len(response.records)
                 partition.fetched_bytes += len(response.records)

@@ -12,20 +12,24 @@ from streamkeep_broker.kafka.data_path.conversions import Conversions
 from streamkeep_broker.kafka.data_path.lookup import find_partition
 from streamkeep_broker.kafka.data_path.transactional import VerifiedPartitions
 from streamkeep_broker.kafka.records.batches import (
+    APPEND_TIME,
     NO_PRODUCER_ID,
     TRANSACTIONAL,
     BatchHeader,
+    OldFormatError,
     place_batch,
     unpack_batch_header,
 )
 from streamkeep_broker.kafka.records.cache import BatchCache
 from streamkeep_broker.kafka.records.fetched import FetchedBatch
+from streamkeep_broker.kafka.records.invalid import find_invalid_records
 from streamkeep_broker.kafka.records.produced import ProducedBatch, convert_produced
 from streamkeep_broker.kafka.wire.errors import ErrorCode, Overrides, error_code
 from streamkeep_broker.kafka.wire.records import (
     PartitionProduceResponse,
     ProduceRequest,
     ProduceResponse,
+    RecordError,
     TopicProduceResponse,
     hide_storage_errors,
 )
@@ -37,7 +41,9 @@ from streamkeep_common.authorization.terms import TOPIC, TRANSACTIONAL_ID, WRITE
 from streamkeep_common.errors import (
     BatchTooLargeError,
     InvalidBatchError,
+    InvalidTimestampError,
     InvalidTransactionStateError,
+    MissingKeyError,
     OutOfOrderSequenceError,
     StreamkeepError,
 )
@@ -47,6 +53,8 @@ from streamkeep_proto.v1 import errors_pb2
 MAX_RETRIES_AWAITED: Final = 10_000
 
 _STORAGE_ERROR_SINCE: Final = 4
+_FORMAT_2_SINCE: Final = 3
+_RECORD_ERRORS_SINCE: Final = 8
 _ABORTABLE_SINCE: Final = 11
 _TRANSACTIONS_V2_SINCE: Final = 12
 _OVERRIDES: Final[Overrides] = {
@@ -182,6 +190,8 @@ class Produce:
         """Return the code with which this version of Produce reports a batch's error."""
         if isinstance(error, InvalidTransactionStateError) and self._call.version >= _ABORTABLE_SINCE:
             return ErrorCode.TRANSACTION_ABORTABLE
+        if isinstance(error, OldFormatError) and self._call.version < _FORMAT_2_SINCE:
+            return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT
         return error_code(error, _OVERRIDES)
 
     def finish_one(self) -> None:
@@ -220,6 +230,23 @@ class Produce:
             pending.done()
         if header is not None and pending.base_offset < 0 and _is_temporary(pending.error):
             self._retries.refused(topic, index, header)
+        blames_records = isinstance(pending.error, MissingKeyError | InvalidTimestampError)
+        if header is not None and blames_records and self._call.version >= _RECORD_ERRORS_SINCE:
+            pending.response.record_errors = await self._record_errors(topic, index, header, records)
+
+    async def _record_errors(
+        self, topic: str, index: int, header: BatchHeader, records: bytes
+    ) -> list[RecordError]:
+        """Return the records for which a batch was refused, or none if the batch as a whole is at fault."""
+        if header.attributes & APPEND_TIME:
+            return []
+        try:
+            settings = find_partition(self._broker, topic, index).log.settings
+            steps = find_invalid_records(header, records, settings, self._broker.clock.now_ms())
+            found = await self._conversions.run(steps, attributes=header.attributes, size_bytes=len(records))
+        except StreamkeepError:  # The partition has moved meanwhile, and the batch's error stands by itself.
+            return []
+        return [RecordError(batch_index=at, batch_index_error_message=why) for at, why in found.items()]
 
     def _convert_and_store(
         self, topic: str, index: int, header: BatchHeader, records: bytes, pending: _PendingBatch

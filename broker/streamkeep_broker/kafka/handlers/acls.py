@@ -9,13 +9,13 @@ from typing import Final
 
 from streamkeep_broker.kafka import acls
 from streamkeep_broker.kafka.call import Call
-from streamkeep_broker.kafka.forwarding import DEFAULT_TIMEOUT_MS, Failure, Forwarder
+from streamkeep_broker.kafka.forwarding import DEFAULT_TIMEOUT_MS, SUCCESS, Failure, Forwarder, cluster_denial
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import acls as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
 from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE
-from streamkeep_common.errors import AuthorizationFailedError, StreamkeepError
+from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
 from streamkeep_proto.v1.authorization_pb2 import AlterAclsRequest, ListAclsRequest
 
@@ -24,8 +24,6 @@ ACLS_PER_CALL: Final = 1_000
 MAX_FILTERS: Final = 1_000
 MAX_MATCHES: Final = 10_000
 """The most ACLs that the filters of one DeleteAcls request may match in total, as in Kafka."""
-
-_SUCCESS: Final = Failure(ErrorCode.NONE)
 
 
 class AclHandlers(Handlers):
@@ -61,7 +59,7 @@ class AclHandlers(Handlers):
         refusal = _refusal(call, ALTER)
         items = [refusal or _to_acl(each) for each in request.creations]
         failures = await self._alter(call, (each for each in items if isinstance(each, Acl)), is_adding=True)
-        outcomes = (each if isinstance(each, Failure) else failures.get(each, _SUCCESS) for each in items)
+        outcomes = (each if isinstance(each, Failure) else failures.get(each, SUCCESS) for each in items)
         return wire.CreateAclsResponse(
             results=[wire.AclCreationResult(error_code=it.code, error_message=it.message) for it in outcomes]
         )
@@ -75,7 +73,7 @@ class AclHandlers(Handlers):
             wire.DeleteAclsFilterResult(error_code=each.code, error_message=each.message)
             if isinstance(each, Failure)
             else wire.DeleteAclsFilterResult(
-                matching_acls=[_deleted(acl, failures.get(acl, _SUCCESS)) for acl in each]
+                matching_acls=[_deleted(acl, failures.get(acl, SUCCESS)) for acl in each]
             )
             for each in selected
         ]
@@ -116,7 +114,7 @@ class AclHandlers(Handlers):
             try:
                 page = await Forwarder(self.broker).call(methods.LIST_ACLS, request, call.info)
             except StreamkeepError as error:
-                return _failure(error)
+                return Failure.of_cluster(error)
             found.update((acl, acls.to_binding(acl)) for acl in map(acl_from_record, page.acls))
             if not page.more:
                 return found
@@ -131,7 +129,7 @@ class AclHandlers(Handlers):
             try:
                 await Forwarder(self.broker).call(methods.ALTER_ACLS, request, call.info)
             except StreamkeepError as error:
-                return dict.fromkeys(unique[start:], _failure(error))
+                return dict.fromkeys(unique[start:], Failure.of_cluster(error))
         with suppress(TimeoutError):  # The change is committed, even if this broker is behind.
             async with asyncio.timeout(DEFAULT_TIMEOUT_MS / 1_000):
                 while any((image := self.broker.image()).access.has_acl(it) != is_adding for it in unique):
@@ -142,14 +140,7 @@ class AclHandlers(Handlers):
 def _refusal(call: Call, operation: str) -> Failure | None:
     if not call.connection.access.is_enforcing:
         return Failure(ErrorCode.SECURITY_DISABLED, "this broker does not enforce ACLs; set authorizer=acl")
-    code = call.check(operation, CLUSTER)
-    return Failure(code, f"this request needs the permission to {operation} the cluster") if code else None
-
-
-def _failure(error: StreamkeepError) -> Failure:
-    if isinstance(error, AuthorizationFailedError):
-        return Failure(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, error.message)
-    return Failure.of(error)
+    return cluster_denial(call, operation)
 
 
 def _check_count(count: int, limit: int, what: str) -> Failure | None:

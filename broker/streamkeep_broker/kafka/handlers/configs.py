@@ -10,7 +10,7 @@ from typing import Final
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.configs import describe_topic, read_only_config, setting_changes
-from streamkeep_broker.kafka.forwarding import Failure, Forwarder
+from streamkeep_broker.kafka.forwarding import SUCCESS, Failure, Forwarder
 from streamkeep_broker.kafka.handlers.topics import (
     denial,
     distinct,
@@ -18,6 +18,7 @@ from streamkeep_broker.kafka.handlers.topics import (
     invalid_name,
     log_ignored,
 )
+from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire.configs import (
     ALTER_CONFIGS,
@@ -72,6 +73,10 @@ _READ_ONLY: Final = Failure(
     ErrorCode.INVALID_REQUEST,
     "Only the configs of topics can be changed. A broker reads its settings when it starts.",
 )
+_NO_THROTTLE: Final = Failure(
+    ErrorCode.INVALID_REQUEST,
+    "Brokers have no replication throttle. Set the topic config streamkeep.catch.up.rate.bytes instead.",
+)
 
 
 class ConfigHandlers(Handlers):
@@ -107,7 +112,7 @@ class ConfigHandlers(Handlers):
         topic = self.broker.image().topic(name)
         if topic is None:
             return Failure(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"Topic {name} does not exist.")
-        return describe_topic(topic.settings, topic.replication_factor)
+        return describe_topic(topic.settings, topic.kafka_configs, topic.replication_factor)
 
     async def _broker_configs(self, resource: DescribeConfigsResource, call: Call) -> Configs | Failure:
         settings, keys = self.broker.settings, resource.configuration_keys
@@ -117,7 +122,7 @@ class ConfigHandlers(Handlers):
             return []
         if resource.resource_name != str(settings.id):
             return Failure(ErrorCode.INVALID_REQUEST, f"Broker {settings.id} describes only its own configs.")
-        values = _broker_values(settings)
+        values = _listener_values(self.broker, call.listener) + _broker_values(settings)
         if not keys or not _COORDINATOR_CONFIGS.keys().isdisjoint(keys):
             try:
                 values += await self._topic_defaults(call)
@@ -196,7 +201,7 @@ class ConfigHandlers(Handlers):
     ) -> AlterTopicSettings | Failure:
         name = resource.resource_name
         if resource.resource_type != ResourceType.TOPIC:
-            return _READ_ONLY
+            return _change_broker(resource, call)
         if failure := denial(call, ALTER, name) or impossible_topic(name):
             return failure
         if any(
@@ -206,14 +211,44 @@ class ConfigHandlers(Handlers):
             return Failure(ErrorCode.INVALID_REQUEST, "Only the operation DELETE takes a null value.")
         topic = self.broker.image().topic(name)
         try:
-            changes = setting_changes(resource.configs, {} if topic is None else topic.settings)
+            changes = setting_changes(resource.configs, topic)
         except StreamkeepError as error:
             return Failure.of(error)
         log_ignored(name, changes.ignored)
-        others = [each.name for each in TOPIC_SETTINGS if each.name not in changes.set]
+        if resets_others:
+            changes.unset = [each.name for each in TOPIC_SETTINGS if each.name not in changes.set]
+            changes.unset_configs = list(IGNORED_CONFIGS)
         return AlterTopicSettings(
-            name=name, set=changes.set, unset=others if resets_others else changes.unset
+            name=name,
+            set=changes.set,
+            unset=changes.unset,
+            kafka_configs=changes.configs,
+            unset_kafka_configs=changes.unset_configs,
         )
+
+
+def _change_broker(resource: IncrementalResource, call: Call) -> Failure:
+    """Return the result of a change to a broker's configs, of which only a deletion succeeds.
+
+    No dynamic config is ever set, so a deletion has nothing to do. Reassignment tools delete the throttles
+    when they finish.
+    """
+    if resource.resource_type != ResourceType.BROKER:
+        return _UNSUPPORTED
+    if error := call.check(ALTER, CLUSTER):
+        return Failure(error, "Authorization failed.")
+    names = [each.name for each in resource.configs if each.config_operation != ConfigOperation.DELETE]
+    if any(name.endswith("replication.throttled.rate") for name in names):
+        return _NO_THROTTLE
+    return _READ_ONLY if names else SUCCESS
+
+
+def _listener_values(broker: BrokerServices, listener: str) -> list[tuple[str, str | None, ConfigType]]:
+    """Return the broker's address on the client's listener, which is the only one that it need know."""
+    registered = broker.image().brokers.get(broker.settings.id)
+    listeners = () if registered is None else registered.registration.listeners
+    addresses = [f"{each.name.upper()}://{each.address}" for each in listeners if each.name == listener]
+    return [("advertised.listeners", ",".join(addresses), ConfigType.LIST)]
 
 
 def _broker_values(settings: BrokerSettings) -> list[tuple[str, str | None, ConfigType]]:

@@ -52,7 +52,7 @@ from streamkeep_common.errors import (
     from_proto,
     raise_if_error,
 )
-from streamkeep_common.image import ClusterImage
+from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_proto.v1.groups_pb2 import (
     CommitFailure,
@@ -100,7 +100,7 @@ class GroupOffsetHandlers(Handlers):
             for topic in topics
         ]
         offsets = [
-            TopicOffsets(topic_id=target[0], partitions=[_to_offset(item)])
+            TopicOffsets(topic_id=target[0], partitions=[_to_offset(item, image)])
             for topic, resolved in zip(topics, targets, strict=True)
             for item in topic.partitions
             if isinstance(target := resolved[item.partition_index], tuple)
@@ -319,12 +319,13 @@ def _result(
     return wire.TopicResult(name=name, partitions=partitions)
 
 
-def _to_offset(item: _CommittedPartition) -> PartitionOffset:
+def _to_offset(item: _CommittedPartition, image: ClusterImage) -> PartitionOffset:
     return PartitionOffset(
         partition=item.partition_index,
         offset=item.committed_offset,
         leader_epoch=max(item.committed_leader_epoch, 0),
         metadata=item.committed_metadata or "",
+        is_epoch_zero=item.committed_leader_epoch == 0 and image.feature_level >= KAFKA_ADMIN_FEATURE_LEVEL,
     )
 
 
@@ -398,7 +399,7 @@ def _offsets(
             found.error_code = ErrorCode.UNSTABLE_OFFSET_COMMIT
         elif (committed := group.offsets.get((topic.topic_id, number))) is not None:
             found.committed_offset, found.metadata = committed.offset, committed.metadata
-            found.committed_leader_epoch = committed.leader_epoch or -1
+            found.committed_leader_epoch = 0 if committed.is_epoch_zero else committed.leader_epoch or -1
         partitions.append(found)
     return wire.OffsetFetchResponseTopic(name=name, partitions=partitions)
 

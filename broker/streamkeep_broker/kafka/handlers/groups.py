@@ -23,7 +23,7 @@ from streamkeep_broker.groups.host import GroupShard
 from streamkeep_broker.groups.membership import check_name
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.endpoints import endpoints
-from streamkeep_broker.kafka.forwarding import Forwarder
+from streamkeep_broker.kafka.forwarding import Failure, Forwarder
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import groups as wire
 from streamkeep_broker.kafka.wire.errors import ErrorCode, Overrides, error_code
@@ -146,31 +146,45 @@ class CoordinatorHandlers(Handlers):
         self, request: wire.FindCoordinatorRequest, call: Call
     ) -> wire.FindCoordinatorResponse:
         keys = request.coordinator_keys if call.version >= 4 else [request.key]
-        errors = [self._check_key(request.key_type, key, call) for key in keys]
+        refusals = [self._check_key(request.key_type, key, call) for key in keys]
         topic = OFFSETS_TOPIC if request.key_type == wire.GROUP_KEY else TRANSACTIONS_TOPIC
-        if ErrorCode.NONE in errors and self.broker.image().topic(topic) is None:
-            await self.create_internal_topic(topic, keys[errors.index(ErrorCode.NONE)], call)
+        if None in refusals and self.broker.image().topic(topic) is None:
+            await self.create_internal_topic(topic, keys[refusals.index(None)], call)
         found = [
-            wire.Coordinator(key=key, error_code=error) if error else self._locate(topic, key, call)
-            for key, error in zip(keys, errors, strict=True)
+            wire.Coordinator(key=key, error_code=refusal.code, error_message=refusal.message)
+            if refusal
+            else self._locate(topic, key, call)
+            for key, refusal in zip(keys, refusals, strict=True)
         ]
         if call.version >= 4:
             return wire.FindCoordinatorResponse(coordinators=found)
         (only,) = found
         return wire.FindCoordinatorResponse(
-            error_code=only.error_code, node_id=only.node_id, host=only.host, port=only.port
+            error_code=only.error_code,
+            error_message=only.error_message,
+            node_id=only.node_id,
+            host=only.host,
+            port=only.port,
         )
 
-    def _check_key(self, key_type: int, key: str, call: Call) -> ErrorCode:
-        if key_type == wire.GROUP_KEY:
-            return check_group(call, DESCRIBE, key)
-        if key_type != wire.TRANSACTION_KEY:
-            return ErrorCode.INVALID_REQUEST
+    def _check_key(self, key_type: int, key: str, call: Call) -> Failure | None:
+        if key_type not in (wire.GROUP_KEY, wire.TRANSACTION_KEY):
+            return Failure(ErrorCode.INVALID_REQUEST, "Only groups and transactional ids have coordinators.")
+        if error := call.check(DESCRIBE, GROUP if key_type == wire.GROUP_KEY else TRANSACTIONAL_ID, key):
+            return Failure(error)
         try:
-            check_transactional_id(key)
-        except InvalidRequestError:
-            return ErrorCode.INVALID_REQUEST
-        return call.check(DESCRIBE, TRANSACTIONAL_ID, key)
+            if key_type == wire.GROUP_KEY:
+                check_name("a group name", key)
+            else:
+                check_transactional_id(key)
+        except InvalidGroupRequestError as invalid:
+            return Failure(ErrorCode.INVALID_GROUP_ID, invalid.message)
+        except InvalidRequestError as invalid:
+            # librdkafka, which uses the older versions, retries every other error until it times out.
+            if key and call.version < 3:
+                return Failure(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, invalid.message)
+            return Failure(ErrorCode.INVALID_REQUEST, invalid.message)
+        return None
 
     async def create_internal_topic(self, topic: str, key: str, call: Call) -> None:
         """Request the creation of the internal topic for group or transaction state, ignoring errors.

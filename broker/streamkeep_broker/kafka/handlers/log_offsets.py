@@ -21,8 +21,15 @@ _POSITIONS: Final = {
     wire.LATEST_TIMESTAMP: broker_pb2.LATEST,
     wire.EARLIEST_TIMESTAMP: broker_pb2.EARLIEST,
     wire.MAX_TIMESTAMP: broker_pb2.MAX_TIMESTAMP,
+    wire.EARLIEST_LOCAL_TIMESTAMP: broker_pb2.EARLIEST,
+    wire.LATEST_TIERED_TIMESTAMP: broker_pb2.LATEST,  # only to check leadership: no offset is tiered
 }
-_MAX_TIMESTAMP_SINCE: Final = 7
+_LOWEST_TIMESTAMPS: Final = {
+    7: wire.MAX_TIMESTAMP,
+    8: wire.EARLIEST_LOCAL_TIMESTAMP,
+    9: wire.LATEST_TIERED_TIMESTAMP,
+}
+"""The lowest special timestamp, by version of ListOffsets. Earlier versions end at EARLIEST_TIMESTAMP."""
 _OFFSET_NOT_AVAILABLE_SINCE: Final = 5
 _OLD_CLIENTS: Final[Overrides] = {errors_pb2.OFFSET_NOT_AVAILABLE: ErrorCode.LEADER_NOT_AVAILABLE}
 
@@ -55,27 +62,27 @@ class LogOffsetHandlers(Handlers):
                 )
                 results.append(result)
                 if not code:
-                    pending.append(result)
+                    pending.append((item, result))
             topics.append(wire.ListOffsetsTopicResponse(name=topic.name, partitions=results))
         overrides = _OLD_CLIENTS if call.version < _OFFSET_NOT_AVAILABLE_SINCE else None
         try:
             offsets = (await call.rpc(methods.LIST_OFFSETS, native)).offsets
         except StreamkeepError as error:
-            for result in pending:
+            for _, result in pending:
                 result.error_code = error_code(error)
         else:
-            for result, listed in zip(pending, offsets, strict=True):
+            for (item, result), listed in zip(pending, offsets, strict=True):
                 result.error_code = error_code(listed.error, overrides)
-                if not result.error_code:
+                if not result.error_code and item.timestamp != wire.LATEST_TIERED_TIMESTAMP:
                     result.offset, result.timestamp = listed.offset, listed.timestamp_ms
                     result.leader_epoch = listed.leader_epoch or -1
+                    result.old_style_offsets = [listed.offset] if listed.offset >= 0 else []
         return wire.ListOffsetsResponse(topics=topics)
 
     def _add_lookup(
         self, native: broker_pb2.ListOffsetsRequest, topic: str, item: wire.ListOffsetsPartition, call: Call
     ) -> ErrorCode:
-        lowest = wire.MAX_TIMESTAMP if call.version >= _MAX_TIMESTAMP_SINCE else wire.EARLIEST_TIMESTAMP
-        if item.timestamp < lowest:
+        if item.timestamp < _LOWEST_TIMESTAMPS.get(call.version, wire.EARLIEST_TIMESTAMP):
             return ErrorCode.UNSUPPORTED_VERSION
         try:
             topic_id = find_topic_id(self.broker, topic, item.partition_index)
@@ -132,7 +139,11 @@ class LogOffsetHandlers(Handlers):
         except StreamkeepError as error:
             result.error_code = error_code(error)
             return None
-        if 0 <= item.leader_epoch <= partition.leader_epoch:
+        if item.leader_epoch == 0:
+            # No record has this epoch, so it came with an offset from Kafka. Saying that it ended where the
+            # log begins would make the consumer rewind to there.
+            result.leader_epoch, result.end_offset = 0, partition.log.log_end_offset
+        elif 0 < item.leader_epoch <= partition.leader_epoch:
             epoch, result.end_offset = partition.log.epoch_end(item.leader_epoch)
             result.leader_epoch = epoch or item.leader_epoch  # as in Kafka, if all known epochs are later
         return partition

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections import defaultdict
+from pathlib import Path
+
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.conversions import Conversions
-from streamkeep_broker.kafka.data_path.fetch import Fetch
+from streamkeep_broker.kafka.data_path.fetch import READS_AT_ONCE, Fetch
 from streamkeep_broker.kafka.data_path.produce import Produce
 from streamkeep_broker.kafka.records.cache import BatchCache
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
@@ -23,6 +27,9 @@ class RecordHandlers(Handlers):
         self._cache = BatchCache()
         self._to_columns = Conversions(broker.produce)
         self._to_rows = Conversions(broker.produce)
+        self._read_slots: defaultdict[Path, asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(READS_AT_ONCE)
+        )
         self._fetches: dict[Fetch, None] = {}
 
     def close(self) -> None:
@@ -37,7 +44,7 @@ class RecordHandlers(Handlers):
     async def fetch(self, request: FetchRequest, call: Call) -> FetchResponse:
         if request.session_epoch > 0:  # an incremental request, although no session was ever granted
             return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
-        fetch = Fetch(self.broker, call, request, self._to_rows, self._cache)
+        fetch = Fetch(self.broker, call, request, self._to_rows, self._cache, read_slots=self._read_slots)
         self._fetches[fetch] = None
         try:
             return await fetch.run()

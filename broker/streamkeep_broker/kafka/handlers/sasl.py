@@ -23,7 +23,7 @@ class SaslHandlers(Handlers):
     async def handshake(self, request: SaslHandshakeRequest, call: Call) -> SaslHandshakeResponse:
         response = SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE, mechanisms=())
         if call.connection.login is not None:
-            response = call.connection.login.handshake(request.mechanism)
+            response = call.connection.login.handshake(request.mechanism, has_bare_tokens=call.version == 0)
         if response.error_code:
             call.connection.close(
                 f"the client asked for SASL mechanism {request.mechanism[:40]!r}, and this listener offers "

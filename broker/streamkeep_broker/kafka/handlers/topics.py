@@ -41,7 +41,7 @@ from streamkeep_common.image import INTERNAL_TOPIC_LEVELS
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.topics import check_topic_name
 from streamkeep_proto.v1 import coordinator_pb2 as native
-from streamkeep_proto.v1.coordinator_pb2 import NewTopic, PartitionCount, TopicOutcome
+from streamkeep_proto.v1.coordinator_pb2 import NewTopic, PartitionCount, ReplicaAssignment, TopicOutcome
 
 T = TypeVar("T")
 
@@ -52,11 +52,6 @@ It is short because the wait delays the connection's other requests. After a tim
 """
 
 _DUPLICATE: Final = Failure(ErrorCode.INVALID_REQUEST, "The topic is listed more than once.")
-_NO_ASSIGNMENTS: Final = Failure(
-    ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-    "Streamkeep places replicas itself. Omit the assignment, and move replicas afterwards with "
-    "`streamctl partition reassign`.",
-)
 
 _logger = logging.getLogger(__name__)
 
@@ -92,17 +87,22 @@ class TopicHandlers(Handlers):
     def _new_topic(self, topic: CreatableTopic, call: Call) -> NewTopic | Failure:
         if failure := denial(call, CREATE, topic.name) or invalid_name(topic.name) or _invalid_layout(topic):
             return failure
+        if topic.assignments and (failure := self._forwarder.check_level("a replica assignment")):
+            return failure
+        assigned = sorted(topic.assignments, key=lambda each: each.partition_index)
         configs = [IncrementalConfig(name=each.name, value=each.value) for each in topic.configs]
         try:
-            changes = setting_changes(configs, {})
+            changes = setting_changes(configs, None)
         except StreamkeepError as error:
             return Failure.of(error)
         log_ignored(topic.name, changes.ignored)
         return NewTopic(
             name=topic.name,
-            partitions=max(topic.num_partitions, 0),
-            replication_factor=max(topic.replication_factor, 0),
+            partitions=len(assigned) or max(topic.num_partitions, 0),
+            replication_factor=len(assigned[0].broker_ids) if assigned else max(topic.replication_factor, 0),
+            assignments=[ReplicaAssignment(replicas=each.broker_ids) for each in assigned],
             settings=changes.set,
+            kafka_configs=changes.configs,
             topic_id=self.broker.rng.randbytes(ID_BYTES),
         )
 
@@ -121,7 +121,7 @@ class TopicHandlers(Handlers):
                 topic_config_error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED,
             )
         created = self.broker.image().topics.get(result.topic_id)
-        settings = item.settings if created is None else created.settings
+        stored = item if created is None else created
         return CreatableTopicResult(
             name=topic.name,
             topic_id=result.topic_id or NO_UUID,
@@ -134,7 +134,7 @@ class TopicHandlers(Handlers):
                     read_only=each.read_only,
                     config_source=each.config_source,
                 )
-                for each in describe_topic(settings, result.replication_factor)
+                for each in describe_topic(stored.settings, stored.kafka_configs, result.replication_factor)
             ],
         )
 
@@ -195,12 +195,13 @@ class TopicHandlers(Handlers):
     def _partition_count(self, topic: CreatePartitionsTopic, call: Call) -> PartitionCount | Failure:
         if failure := denial(call, ALTER, topic.name) or impossible_topic(topic.name):
             return failure
-        if topic.assignments:
-            return _NO_ASSIGNMENTS
+        if topic.assignments and (failure := self._forwarder.check_level("a replica assignment")):
+            return failure
         known = self.broker.image().topic(topic.name)
         if known is not None and topic.count == len(known.partitions):  # Kafka treats this as an error.
             return Failure(ErrorCode.INVALID_PARTITIONS, f"Topic already has {topic.count} partition(s).")
-        return PartitionCount(name=topic.name, partitions=max(topic.count, 0))
+        assignments = [ReplicaAssignment(replicas=each.broker_ids) for each in topic.assignments or ()]
+        return PartitionCount(name=topic.name, partitions=max(topic.count, 0), assignments=assignments)
 
 
 async def create_missing_topics(
@@ -279,12 +280,12 @@ def impossible_topic(topic: str) -> Failure | None:
 def log_ignored(topic: str, configs: Sequence[str]) -> None:
     """Log the Kafka topic configs that a client has set but that have no effect in Streamkeep."""
     if configs:
-        _logger.info("topic %s: ignoring Kafka configs that do not apply: %s", topic, ", ".join(configs))
+        _logger.info("topic %s: these Kafka configs have no effect: %s", topic, ", ".join(configs))
 
 
 def _invalid_layout(topic: CreatableTopic) -> Failure | None:
     if topic.assignments:
-        return _NO_ASSIGNMENTS
+        return _invalid_assignments(topic)
     if topic.replication_factor < 1 and topic.replication_factor != CLUSTER_DEFAULT:
         return Failure(
             ErrorCode.INVALID_REPLICATION_FACTOR,
@@ -294,6 +295,19 @@ def _invalid_layout(topic: CreatableTopic) -> Failure | None:
         return Failure(
             ErrorCode.INVALID_PARTITIONS,
             "The number of partitions must be at least 1, or -1 for the cluster's default.",
+        )
+    return None
+
+
+def _invalid_assignments(topic: CreatableTopic) -> Failure | None:
+    if (topic.num_partitions, topic.replication_factor) != (CLUSTER_DEFAULT, CLUSTER_DEFAULT):
+        return Failure(
+            ErrorCode.INVALID_REQUEST,
+            "With a replica assignment, the number of partitions and the replication factor must be -1.",
+        )
+    if sorted(each.partition_index for each in topic.assignments) != list(range(len(topic.assignments))):
+        return Failure(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT, "The assignment must list each partition once, from 0 on."
         )
     return None
 

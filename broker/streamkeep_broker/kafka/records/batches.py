@@ -42,7 +42,10 @@ _XERIAL_HEADER_BYTES = 16
 # a key with version 0 and the marker type; a value with version 0 and coordinator epoch 0; and no headers.
 _ABORT_ROW = bytes.fromhex("20 00 00 00  08 0000 0000  0c 0000 00000000  00")
 _COMMIT_ROW = bytes.fromhex("20 00 00 00  08 0000 0001  0c 0000 00000000  00")
-CONTROL_BATCH_BYTES = HEADER_BYTES + len(_COMMIT_ROW)
+
+
+class OldFormatError(InvalidBatchError):
+    """A batch has message format 0 or 1."""
 
 
 class BatchHeader(NamedTuple):
@@ -68,7 +71,8 @@ def unpack_batch_header(batch: bytes | memoryview) -> BatchHeader:
         raise InvalidBatchError("a produce request must have a record batch for each partition")
     magic, checksum = _CHECKSUM.unpack_from(batch, _PREFIX.size)
     if magic != MAGIC:
-        raise InvalidBatchError(f"message format {magic} is not supported; use Kafka 0.11 or later clients")
+        kind = OldFormatError if magic in (0, 1) else InvalidBatchError
+        raise kind(f"message format {magic} is not supported; use Kafka 0.11 or later clients")
     size = _LENGTH_END + _PREFIX.unpack_from(batch)[1]
     if size < HEADER_BYTES:
         raise CorruptBatchError(f"the batch claims {size} bytes, which is less than its header")

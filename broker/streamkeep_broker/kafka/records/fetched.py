@@ -15,6 +15,7 @@ from streamkeep_broker.kafka.records.batches import (
     NO_PRODUCER_EPOCH,
     NO_PRODUCER_ID,
     NO_SEQUENCE,
+    NO_TIMESTAMP,
     BatchHeader,
     control_batch,
     pack_batch,
@@ -39,8 +40,8 @@ class FetchedBatch(NamedTuple):
     """A stored batch, converted to Kafka's format."""
 
     data: bytes
-    ends_in_gap: bool = False
-    """Whether the batch's last offset has no record for the consumer, for example after compaction."""
+    trailing_gap: int = 0
+    """How many offsets the batch covers after its last record, because compaction has removed theirs."""
 
 
 def convert_frame(header: FrameHeader, payload: bytes) -> Generator[None, None, FetchedBatch]:
@@ -68,7 +69,7 @@ def convert_frame(header: FrameHeader, payload: bytes) -> Generator[None, None, 
         rows.append(writer.write(first, min(first + STEP_ITEMS, header.record_count), headers))
     compressed = compress(codec, b"".join(rows))
     batch = pack_batch(header.base_offset, header.leader_epoch, _batch_header(header), compressed)
-    return FetchedBatch(batch, bool(offset_deltas) and offset_deltas[-1] < header.last_offset_delta)
+    return FetchedBatch(batch, header.last_offset_delta - offset_deltas[-1] if offset_deltas else 0)
 
 
 def convert_marker(header: FrameHeader) -> bytes:
@@ -83,21 +84,13 @@ def convert_marker(header: FrameHeader) -> bytes:
     )
 
 
-def gap_batch(header: FrameHeader) -> bytes:
-    """Build a placeholder batch that advances a Kafka consumer to the end of the stored batch `header`.
-
-    It is needed when the stored batch has no visible record at its last offset, for example after compaction.
-    The placeholder is a commit marker of producer 0, which every client skips. An empty batch is not used,
-    because some clients mishandle those.
-    """
-    return control_batch(
-        header.next_offset - 1,
-        header.leader_epoch,
-        timestamp_ms=header.append_time_ms,
-        producer_id=0,
-        producer_epoch=0,
-        commit=True,
+def empty_batch(header: FrameHeader) -> bytes:
+    """Build a batch without records that moves a Kafka consumer to the end of the stored batch `header`."""
+    # It covers only the last offset, because some clients advance by the base offset of an empty batch.
+    fields = BatchHeader(
+        0, 0, NO_TIMESTAMP, header.append_time_ms, NO_PRODUCER_ID, NO_PRODUCER_EPOCH, NO_SEQUENCE, 0
     )
+    return pack_batch(header.next_offset - 1, header.leader_epoch, fields, b"")
 
 
 def _with_nulls(column: Sequence[bytes], nulls: Sequence[int]) -> list[bytes | None]:

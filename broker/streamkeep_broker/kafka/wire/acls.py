@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from streamkeep_broker.kafka.wire.schema import Api, Int8, Int16, Int32, message
+from streamkeep_broker.kafka.wire.schema import Api, Int8, Int16, Int32, field, message
+
+LITERAL: Final = 3
+"""The pattern type of an ACL that names one resource. Version 0 knows no other."""
 
 
 @message
@@ -14,7 +17,7 @@ class AclFilter:
 
     resource_type_filter: Int8
     resource_name_filter: str | None
-    pattern_type_filter: Int8
+    pattern_type_filter: Int8 = field(since=1, default=LITERAL)
     principal_filter: str | None
     host_filter: str | None
     operation: Int8
@@ -33,7 +36,7 @@ class AclDescription:
 class DescribeAclsResource:
     resource_type: Int8
     resource_name: str
-    pattern_type: Int8
+    pattern_type: Int8 = field(since=1, default=LITERAL)
     acls: Sequence[AclDescription]
 
 
@@ -48,7 +51,7 @@ class DescribeAclsResponse:
 DESCRIBE_ACLS: Final = Api(
     key=29,
     name="DescribeAcls",
-    min_version=1,
+    min_version=0,
     max_version=3,
     flexible_since=2,
     request=AclFilter,
@@ -60,7 +63,7 @@ DESCRIBE_ACLS: Final = Api(
 class AclCreation:
     resource_type: Int8
     resource_name: str
-    resource_pattern_type: Int8
+    resource_pattern_type: Int8 = field(since=1, default=LITERAL)
     principal: str
     host: str
     operation: Int8
@@ -87,7 +90,7 @@ class CreateAclsResponse:
 CREATE_ACLS: Final = Api(
     key=30,
     name="CreateAcls",
-    min_version=1,
+    min_version=0,
     max_version=3,
     flexible_since=2,
     request=CreateAclsRequest,
@@ -106,7 +109,7 @@ class DeleteAclsMatchingAcl:
     error_message: str | None = None
     resource_type: Int8
     resource_name: str
-    pattern_type: Int8
+    pattern_type: Int8 = field(since=1, default=LITERAL)
     principal: str
     host: str
     operation: Int8
@@ -129,7 +132,7 @@ class DeleteAclsResponse:
 DELETE_ACLS: Final = Api(
     key=31,
     name="DeleteAcls",
-    min_version=1,
+    min_version=0,
     max_version=3,
     flexible_since=2,
     request=DeleteAclsRequest,

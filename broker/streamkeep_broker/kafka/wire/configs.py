@@ -43,7 +43,7 @@ class DescribeConfigsResource:
 @message
 class DescribeConfigsRequest:
     resources: Sequence[DescribeConfigsResource]
-    include_synonyms: bool = False
+    include_synonyms: bool = field(since=1, default=False)
     include_documentation: bool = field(since=3, default=False)
 
 
@@ -59,9 +59,10 @@ class DescribeConfigsResourceResult:
     name: str
     value: str | None
     read_only: bool
-    config_source: Int8
+    is_default: bool = field(until=0, default=False)
+    config_source: Int8 = field(since=1, default=-1)
     is_sensitive: bool = False
-    synonyms: Sequence[DescribeConfigsSynonym] = ()
+    synonyms: Sequence[DescribeConfigsSynonym] = field(since=1, default=())
     config_type: Int8 = field(since=3, default=0)
     documentation: str | None = field(since=3, default=None)
 
@@ -84,7 +85,7 @@ class DescribeConfigsResponse:
 DESCRIBE_CONFIGS: Final = Api(
     key=32,
     name="DescribeConfigs",
-    min_version=1,
+    min_version=0,
     max_version=4,
     flexible_since=4,
     request=DescribeConfigsRequest,

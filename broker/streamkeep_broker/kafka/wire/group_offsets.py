@@ -27,6 +27,7 @@ class OffsetCommitRequestPartition:
     partition_index: Int32
     committed_offset: Int64
     committed_leader_epoch: Int32 = field(since=6, default=-1)
+    commit_timestamp: Int64 = field(since=1, until=1, default=-1)
     committed_metadata: str | None = None
 
 
@@ -39,10 +40,10 @@ class OffsetCommitRequestTopic:
 @message
 class OffsetCommitRequest:
     group_id: str
-    generation_id_or_member_epoch: Int32 = -1
-    member_id: str = ""
+    generation_id_or_member_epoch: Int32 = field(since=1, default=-1)
+    member_id: str = field(since=1, default="")
     group_instance_id: str | None = field(since=7, default=None)
-    retention_time_ms: Int64 = field(until=4, default=-1)
+    retention_time_ms: Int64 = field(since=2, until=4, default=-1)
     topics: Sequence[OffsetCommitRequestTopic]
 
 
@@ -55,7 +56,7 @@ class OffsetCommitResponse:
 OFFSET_COMMIT: Final = Api(
     key=8,
     name="OffsetCommit",
-    min_version=2,
+    min_version=0,
     max_version=9,
     flexible_since=8,
     request=OffsetCommitRequest,
@@ -161,7 +162,7 @@ class OffsetFetchResponse:
 OFFSET_FETCH: Final = Api(
     key=9,
     name="OffsetFetch",
-    min_version=1,
+    min_version=0,
     max_version=9,
     flexible_since=6,
     request=OffsetFetchRequest,

@@ -73,9 +73,8 @@ class SaslHandshakeResponse:
 SASL_HANDSHAKE: Final = Api(
     key=17,
     name="SaslHandshake",
-    min_version=1,
+    min_version=0,
     max_version=1,
-    advertised_since=0,
     request=SaslHandshakeRequest,
     response=SaslHandshakeResponse,
     max_request_bytes=64 * KIB,

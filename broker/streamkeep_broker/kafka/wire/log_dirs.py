@@ -52,7 +52,7 @@ class DescribeLogDirsResponse:
 DESCRIBE_LOG_DIRS: Final = Api(
     key=35,
     name="DescribeLogDirs",
-    min_version=1,
+    min_version=0,
     max_version=4,
     flexible_since=2,
     request=DescribeLogDirsRequest,

@@ -11,6 +11,8 @@ from streamkeep_broker.kafka.wire.schema import Api, Int8, Int16, Int32, Int64, 
 LATEST_TIMESTAMP: Final = -1
 EARLIEST_TIMESTAMP: Final = -2
 MAX_TIMESTAMP: Final = -3
+EARLIEST_LOCAL_TIMESTAMP: Final = -4
+LATEST_TIERED_TIMESTAMP: Final = -5
 
 
 @message
@@ -18,6 +20,7 @@ class ListOffsetsPartition:
     partition_index: Int32
     current_leader_epoch: Int32 = field(since=4, default=-1)
     timestamp: Int64
+    max_num_offsets: Int32 = field(until=0, default=1)
 
 
 @message
@@ -37,8 +40,9 @@ class ListOffsetsRequest:
 class ListOffsetsPartitionResponse:
     partition_index: Int32
     error_code: Int16 = 0
-    timestamp: Int64 = -1
-    offset: Int64 = -1
+    old_style_offsets: Sequence[Int64] = field(until=0, default=())
+    timestamp: Int64 = field(since=1, default=-1)
+    offset: Int64 = field(since=1, default=-1)
     leader_epoch: Int32 = field(since=4, default=-1)
 
 
@@ -57,8 +61,8 @@ class ListOffsetsResponse:
 LIST_OFFSETS: Final = Api(
     key=2,
     name="ListOffsets",
-    min_version=1,
-    max_version=7,
+    min_version=0,
+    max_version=9,
     flexible_since=6,
     request=ListOffsetsRequest,
     response=ListOffsetsResponse,
@@ -68,7 +72,7 @@ LIST_OFFSETS: Final = Api(
 @message
 class OffsetForLeaderPartition:
     partition: Int32
-    current_leader_epoch: Int32 = -1
+    current_leader_epoch: Int32 = field(since=2, default=-1)
     leader_epoch: Int32
 
 
@@ -88,7 +92,7 @@ class OffsetForLeaderEpochRequest:
 class EpochEndOffset:
     error_code: Int16 = 0
     partition: Int32
-    leader_epoch: Int32 = -1
+    leader_epoch: Int32 = field(since=1, default=-1)
     end_offset: Int64 = -1
 
 
@@ -100,14 +104,14 @@ class OffsetForLeaderTopicResult:
 
 @message
 class OffsetForLeaderEpochResponse:
-    throttle_time_ms: Int32 = 0
+    throttle_time_ms: Int32 = field(since=2, default=0)
     topics: Sequence[OffsetForLeaderTopicResult]
 
 
 OFFSET_FOR_LEADER_EPOCH: Final = Api(
     key=23,
     name="OffsetForLeaderEpoch",
-    min_version=2,
+    min_version=0,
     max_version=4,
     flexible_since=4,
     request=OffsetForLeaderEpochRequest,

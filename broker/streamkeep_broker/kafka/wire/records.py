@@ -7,7 +7,7 @@ from typing import Final
 
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.primitives import MalformedError
-from streamkeep_broker.kafka.wire.schema import Api, Int8, Int16, Int32, Int64, field, message
+from streamkeep_broker.kafka.wire.schema import NO_UUID, Api, Int8, Int16, Int32, Int64, Uuid, field, message
 from streamkeep_common.limits import MIB
 
 READ_UNCOMMITTED: Final = 0
@@ -45,7 +45,7 @@ class TopicProduceData:
 
 @message
 class ProduceRequest:
-    transactional_id: str | None = None
+    transactional_id: str | None = field(since=3, default=None)
     acks: Int16
     timeout_ms: Int32
     topic_data: Sequence[TopicProduceData]
@@ -62,7 +62,7 @@ class PartitionProduceResponse:
     index: Int32
     error_code: Int16 = 0
     base_offset: Int64 = -1
-    log_append_time_ms: Int64 = -1
+    log_append_time_ms: Int64 = field(since=2, default=-1)
     log_start_offset: Int64 = field(since=5, default=-1)
     record_errors: Sequence[RecordError] = field(since=8, default=())
     error_message: str | None = field(since=8, default=None)
@@ -77,16 +77,15 @@ class TopicProduceResponse:
 @message
 class ProduceResponse:
     responses: Sequence[TopicProduceResponse]
-    throttle_time_ms: Int32 = 0
+    throttle_time_ms: Int32 = field(since=1, default=0)
 
 
 PRODUCE: Final = Api(
     key=0,
     name="Produce",
-    min_version=3,
+    min_version=0,  # Older versions of librdkafka do not compress otherwise.
     max_version=12,
     flexible_since=9,
-    advertised_since=0,  # Older versions of librdkafka do not compress otherwise.
     max_request_bytes=100 * MIB,  # as in Kafka; a producer would resend a refused request until it expires
     request=ProduceRequest,
     response=ProduceResponse,
@@ -105,19 +104,21 @@ class FetchPartition:
 
 @message
 class FetchTopic:
-    topic: str
+    topic: str = field(until=12, default="")
+    topic_id: Uuid = field(since=13, default=NO_UUID)
     partitions: Sequence[FetchPartition]
 
 
 @message
 class ForgottenTopic:
-    topic: str
+    topic: str = field(until=12, default="")
+    topic_id: Uuid = field(since=13, default=NO_UUID)
     partitions: Sequence[Int32]
 
 
 @message
 class FetchRequest:
-    replica_id: Int32 = -1
+    replica_id: Int32 = field(until=14, default=-1)
     max_wait_ms: Int32
     min_bytes: Int32
     max_bytes: Int32
@@ -149,7 +150,8 @@ class PartitionData:
 
 @message
 class FetchableTopicResponse:
-    topic: str
+    topic: str = field(until=12, default="")
+    topic_id: Uuid = field(since=13, default=NO_UUID)
     partitions: Sequence[PartitionData]
 
 
@@ -165,7 +167,7 @@ FETCH: Final = Api(
     key=1,
     name="Fetch",
     min_version=4,
-    max_version=12,
+    max_version=17,
     flexible_since=12,
     request=FetchRequest,
     response=FetchResponse,

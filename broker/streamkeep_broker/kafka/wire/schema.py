@@ -40,6 +40,8 @@ Int8 = Annotated[int, "b"]
 Int16 = Annotated[int, "h"]
 Int32 = Annotated[int, "i"]
 Int64 = Annotated[int, "q"]
+Uint16 = Annotated[int, "H"]
+Float64 = Annotated[float, "d"]
 Uuid = Annotated[bytes, "16s"]
 
 NO_UUID: Final = bytes(16)
@@ -85,9 +87,7 @@ def message(cls: type[T]) -> type[T]:
 class Api(Generic[Q, R]):
     """One of Kafka's APIs, with the versions that are served.
 
-    `flexible_since` is the first version with compact lengths and tagged fields, if any. `advertised_since`
-    makes ApiVersions report a lower minimum version than is actually served, because some clients infer the
-    broker's features from that minimum.
+    `flexible_since` is the first version with compact lengths and tagged fields, if any.
     """
 
     key: int
@@ -97,16 +97,11 @@ class Api(Generic[Q, R]):
     flexible_since: int = LAST_VERSION
     request: type[Q]
     response: type[R]
-    advertised_since: int | None = None
     max_request_bytes: int = MIB
 
     @property
     def versions(self) -> range:
         return range(self.min_version, self.max_version + 1)
-
-    @property
-    def min_advertised_version(self) -> int:
-        return self.min_version if self.advertised_since is None else self.advertised_since
 
 
 @dataclass(frozen=True, slots=True)

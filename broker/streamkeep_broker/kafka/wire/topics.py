@@ -36,7 +36,7 @@ class CreatableTopic:
 class CreateTopicsRequest:
     topics: Sequence[CreatableTopic]
     timeout_ms: Int32 = 60_000
-    validate_only: bool = False
+    validate_only: bool = field(since=1, default=False)
 
 
 @message
@@ -53,7 +53,7 @@ class CreatableTopicResult:
     name: str
     topic_id: Uuid = field(since=7, default=NO_UUID)
     error_code: Int16 = 0
-    error_message: str | None = None
+    error_message: str | None = field(since=1, default=None)
     topic_config_error_code: Int16 = field(since=5, tag=0, default=0)
     num_partitions: Int32 = field(since=5, default=-1)
     replication_factor: Int16 = field(since=5, default=-1)
@@ -62,14 +62,14 @@ class CreatableTopicResult:
 
 @message
 class CreateTopicsResponse:
-    throttle_time_ms: Int32 = 0
+    throttle_time_ms: Int32 = field(since=2, default=0)
     topics: Sequence[CreatableTopicResult]
 
 
 CREATE_TOPICS: Final = Api(
     key=19,
     name="CreateTopics",
-    min_version=2,
+    min_version=0,
     max_version=7,
     flexible_since=5,
     request=CreateTopicsRequest,
@@ -100,14 +100,14 @@ class DeletableTopicResult:
 
 @message
 class DeleteTopicsResponse:
-    throttle_time_ms: Int32 = 0
+    throttle_time_ms: Int32 = field(since=1, default=0)
     responses: Sequence[DeletableTopicResult]
 
 
 DELETE_TOPICS: Final = Api(
     key=20,
     name="DeleteTopics",
-    min_version=1,
+    min_version=0,
     max_version=6,
     flexible_since=4,
     request=DeleteTopicsRequest,

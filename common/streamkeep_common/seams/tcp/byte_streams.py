@@ -54,6 +54,10 @@ class TcpByteStream(asyncio.BufferedProtocol):
 
     # --- seams.ByteStream ---
 
+    @property
+    def unsent_bytes(self) -> int:
+        return 0 if self.closed.done() else self._transport.get_write_buffer_size()
+
     async def read(self, size: int) -> bytes:
         while len(self._received) < size:
             if self.closed.done():

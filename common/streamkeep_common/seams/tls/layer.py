@@ -83,6 +83,9 @@ class TlsLayer(asyncio.BufferedProtocol):
             rest = rest[self._tls.write(rest[:CHUNK_BYTES]) :]
             self._socket.write(self._outgoing.read())
 
+    def get_write_buffer_size(self) -> int:
+        return self._socket.get_write_buffer_size()
+
     def get_extra_info(self, name: str) -> Any:
         return self._socket.get_extra_info(name)
 

@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 
+from streamkeep import Admin
 from streamkeep.testing import Cluster
 from streamkeep_broker.kafka.wire import configs, topics
 from streamkeep_broker.kafka.wire.configs import ConfigOperation, ConfigSource, ResourceType
@@ -100,7 +101,7 @@ async def test_creation_reports_the_defaults_and_configs_that_the_topic_got(clie
 
 
 async def test_each_topic_of_a_request_succeeds_or_fails_by_itself(cluster, client, name):
-    assignment = topics.CreatableReplicaAssignment(partition_index=0, broker_ids=[1])
+    assignment = topics.CreatableReplicaAssignment(partition_index=0, broker_ids=[9])
     expected = [
         (CreatableTopic(name=await cluster.aio.topic()), ErrorCode.TOPIC_ALREADY_EXISTS),
         (CreatableTopic(name="a b"), ErrorCode.INVALID_TOPIC_EXCEPTION),
@@ -170,7 +171,7 @@ async def test_the_partition_count_can_only_grow(client, name):
     assert (await grow(client, name, 3), await look_up(client, name)) == (ErrorCode.NONE, ["ppp"])
     assert [await grow(client, name, count) for count in (3, 2, 0, -1)] == [ErrorCode.INVALID_PARTITIONS] * 4
     assert await grow(client, "missing", 2) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    assignments = [topics.CreatePartitionsAssignment(broker_ids=[1, 2])]
+    assignments = [topics.CreatePartitionsAssignment(broker_ids=[1])]
     assert await grow(client, name, 4, assignments) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
 
 
@@ -190,13 +191,28 @@ async def test_incremental_changes_leave_other_configs_alone_and_are_atomic(clie
     )
 
     assert refused == ErrorCode.INVALID_CONFIG
-    assert await overrides(client, name) == {"retention.ms": "5", "cleanup.policy": "compact,delete"}
+    assert await overrides(client, name) == {"retention.ms": "5", "cleanup.policy": "delete,compact"}
+
+
+async def test_configs_read_back_as_they_were_set_until_the_setting_is_changed(cluster, client, name):
+    given = {"compression.type": "lz4", "max.message.bytes": "10485760", "cleanup.policy": "delete,compact"}
+    listed = [CreatableTopicConfig(name=key, value=value) for key, value in given.items()]
+    (result,) = await create(client, CreatableTopic(name=name, configs=listed))
+    assert await overrides(client, name) == given
+    assert given.items() <= {(each.name, each.value) for each in result.configs}
+
+    async with Admin(cluster.bootstrap) as admin:
+        in_effect = {each.name: each.value for each in (await admin.describe_topic(name)).settings}
+        assert in_effect["max_batch_bytes"] == "8388608"
+        await admin.alter_topic_settings(name, set={"max_batch_bytes": "2048"}, unset=["cleanup_policy"])
+    changes = (ConfigOperation.DELETE, "compression.type", None), (ConfigOperation.SET, "flush.ms", "5")
+    assert not await alter(client, name, *changes)
+    assert await overrides(client, name) == {"max.message.bytes": "2048", "flush.ms": "5"}
 
 
 async def test_alter_configs_resets_the_configs_that_it_does_not_list(client, name):
-    await create(
-        client, CreatableTopic(name=name, configs=[CreatableTopicConfig(name="segment.ms", value="6")])
-    )
+    given = [CreatableTopicConfig(name=key, value="6") for key in ("segment.ms", "flush.ms")]
+    await create(client, CreatableTopic(name=name, configs=given))
     listed = [configs.AlterableConfig(name="retention.ms", value="5")]
     resource = configs.AlterConfigsResource(
         resource_type=ResourceType.TOPIC, resource_name=name, configs=listed
@@ -218,7 +234,7 @@ async def test_synonyms_and_documentation_are_sent_only_on_request(client, name)
     assert [each.value for each in detailed.synonyms] == ["6", "604800000"] and detailed.documentation
 
 
-async def test_a_broker_describes_its_own_configs_and_the_defaults_for_topics(client):
+async def test_a_broker_describes_its_own_configs_and_the_defaults_for_topics(cluster, client):
     values = {each.name: each.value for each in (await describe(client, "2", ResourceType.BROKER)).configs}
 
     assert {
@@ -227,11 +243,14 @@ async def test_a_broker_describes_its_own_configs_and_the_defaults_for_topics(cl
         "num.partitions": "2",
         "default.replication.factor": "2",
     }.items() <= values.items()
+    assert values["advertised.listeners"] == f"KAFKA://{cluster.kafka_bootstrap.split(',')[1]}"
     assert (await describe(client, "1", ResourceType.BROKER)).error_code == ErrorCode.INVALID_REQUEST
     assert (await describe(client, "", ResourceType.BROKER)).configs == []
     assert (await describe(client, "g", 32)).error_code == ErrorCode.INVALID_REQUEST
     change = (ConfigOperation.SET, "log.retention.ms", "1")
     assert await alter(client, "2", change, kind=ResourceType.BROKER) == ErrorCode.INVALID_REQUEST
+    no_throttle = (ConfigOperation.DELETE, "leader.replication.throttled.rate", None)
+    assert not await alter(client, "2", no_throttle, kind=ResourceType.BROKER)
 
 
 async def test_log_directories_list_the_requested_partitions(client, name):

@@ -11,17 +11,18 @@ from streamkeep_broker.kafka.configs import (
 )
 from streamkeep_broker.kafka.wire.configs import ConfigOperation, IncrementalConfig
 from streamkeep_common.errors import InvalidRequestError, InvalidSettingError, UnknownSettingError
+from streamkeep_common.image import TopicImage
 from streamkeep_common.settings import TOPIC_SETTINGS
 from streamkeep_common.settings.kafka_names import MAX_LONG, TOPIC_CONFIGS
 
 
 def change(name, value, operation=ConfigOperation.SET, current=None):
     config = IncrementalConfig(name=name, value=value, config_operation=operation)
-    return setting_changes([config], current or {})
+    return setting_changes([config], TopicImage(b"", "t", settings=current or {}))
 
 
-def shown(name, settings, replication_factor=3):
-    return {each.name: each.value for each in describe_topic(settings, replication_factor)}[name]
+def shown(name, settings, replication_factor=3, given=None):
+    return {each.name: each.value for each in describe_topic(settings, given or {}, replication_factor)}[name]
 
 
 def test_every_topic_setting_has_exactly_one_kafka_name():
@@ -30,9 +31,9 @@ def test_every_topic_setting_has_exactly_one_kafka_name():
 
 
 def test_a_described_topic_can_be_created_again_with_the_same_settings():
-    configs = [IncrementalConfig(name=each.name, value=each.value) for each in describe_topic({}, 3)]
+    configs = [IncrementalConfig(name=each.name, value=each.value) for each in describe_topic({}, {}, 3)]
 
-    assert setting_changes(configs, {}).set == TOPIC_SETTINGS.defaults()
+    assert setting_changes(configs, None).set == TOPIC_SETTINGS.defaults()
 
 
 @pytest.mark.parametrize(
@@ -61,6 +62,7 @@ def test_values_are_translated_in_both_directions(name, value, stored, described
 
     assert list(settings.values()) == [stored]
     assert shown(name, settings) == described
+    assert shown(name, settings, given=change(name, value).configs) == value.strip()
 
 
 @pytest.mark.parametrize(
@@ -80,6 +82,12 @@ def test_values_are_translated_in_both_directions(name, value, stored, described
         ("unclean.leader.election.enable", "on"),
         ("cleanup.policy", ""),
         ("remote.storage.enable", "True"),
+        ("compression.type", "nonsense"),
+        ("compression.gzip.level", "0"),
+        ("flush.ms", "-1"),
+        ("segment.index.bytes", str(2**31)),
+        ("preallocate", "yes"),
+        ("leader.replication.throttled.replicas", "1"),
     ],
 )
 def test_an_invalid_value_is_refused_under_kafkas_name(name, value):
@@ -126,6 +134,6 @@ def test_only_lists_can_be_appended_to_and_subtracted_from():
 
 def test_a_repeated_name_or_an_unknown_operation_is_an_invalid_request():
     with pytest.raises(InvalidRequestError, match="more than once"):
-        setting_changes([IncrementalConfig(name="retention.ms", value="1")] * 2, {})
+        setting_changes([IncrementalConfig(name="retention.ms", value="1")] * 2, None)
     with pytest.raises(InvalidRequestError, match="operation 9"):
         change("retention.ms", "1", 9)

@@ -125,13 +125,13 @@ def test_append_time_replaces_every_timestamp():
     assert split_batches(data)[0].timestamp_type == 1
 
 
-@pytest.mark.parametrize(("offsets", "ends_in_gap"), [([11, 19], False), ([10, 15], True)])
-def test_a_compacted_frame_keeps_its_offsets(offsets, ends_in_gap):
+@pytest.mark.parametrize(("offsets", "gap"), [([11, 19], 0), ([10, 15], 4)])
+def test_a_compacted_frame_keeps_its_offsets(offsets, gap):
     columns = {"keys": [b"a", b"b"], "values": [b"1", None], "timestamps_ms": [9, 4]}
     batch = to_rows(compacted_frame(10, 20, Stamp(1, NOW_MS), offsets=offsets, **columns))
 
     assert rows_by_offset(batch.data) == {offsets[0]: (b"1", b"a", (), 9), offsets[1]: (None, b"b", (), 4)}
-    assert (unpack_batch_header(batch.data).last_offset_delta, batch.ends_in_gap) == (9, ends_in_gap)
+    assert (unpack_batch_header(batch.data).last_offset_delta, batch.trailing_gap) == (9, gap)
 
 
 def test_a_damaged_frame_does_not_get_a_valid_checksum():

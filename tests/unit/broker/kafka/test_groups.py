@@ -108,7 +108,32 @@ async def test_a_member_joins_syncs_commits_and_leaves_in_every_version(client, 
     assert await member.leave() == 0
     assert await member.heartbeat() == ErrorCode.UNKNOWN_MEMBER_ID
     assert await member.leave() == ErrorCode.UNKNOWN_MEMBER_ID
-    assert await committed(client, group, [("orders", 1), ("orders", 2)], version=max(version, 1)) == [7, -1]
+    assert await committed(client, group, [("orders", 1), ("orders", 2)], version=version) == [7, -1]
+
+
+@pytest.mark.parametrize("version", offsets.OFFSET_COMMIT.versions)
+async def test_an_offset_is_committed_in_every_version_with_its_leader_epoch(client, group, version):
+    topics = [offsets.OffsetFetchRequestTopic(name="orders", partition_indexes=[0])]
+    request = offsets.OffsetFetchRequest(group_id=group, topics=topics)
+    for offset, epoch in enumerate((0, 3, -1)):
+        assert await commit(client, group, {("orders", 0): offset}, version=version, leader_epoch=epoch) == [
+            0
+        ]
+        (found,) = (await client.call(offsets.OFFSET_FETCH, request, 7)).topics[0].partitions
+        assert (found.committed_offset, found.committed_leader_epoch) == (
+            offset,
+            epoch if version >= 6 else -1,
+        )
+
+
+@pytest.mark.parametrize("version", wire.FIND_COORDINATOR.versions[1:])
+@pytest.mark.parametrize("key_type", [wire.GROUP_KEY, wire.TRANSACTION_KEY])
+async def test_a_name_that_is_too_long_is_refused_with_the_reason(client, version, key_type):
+    request = wire.FindCoordinatorRequest(key="x" * 250, coordinator_keys=["x" * 250], key_type=key_type)
+    response = await client.call(wire.FIND_COORDINATOR, request, version)
+
+    (found,) = response.coordinators or [response]
+    assert found.error_code and "249" in found.error_message
 
 
 @pytest.mark.parametrize(

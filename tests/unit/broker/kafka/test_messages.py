@@ -13,6 +13,7 @@ from types import NoneType
 from typing import get_args, get_origin, get_type_hints
 
 import pytest
+from kafka.protocol.old import admin, commit, list_offsets, offset_for_leader_epoch, produce, types
 from kio.index import load_request_schema, load_response_schema
 from kio.schema.errors import ErrorCode as KioErrorCode
 from kio.serial import entity_writer
@@ -22,11 +23,19 @@ from streamkeep_broker.kafka.wire.codec import codec_of
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.framing import PREFIX_BYTES, decode_prefix, decode_request, encode_response
 from streamkeep_broker.kafka.wire.primitives import Reader
-from streamkeep_broker.kafka.wire.schema import NO_UUID, fields_of, item_kind
+from streamkeep_broker.kafka.wire.schema import NO_UUID, fields_of, fixed_format, item_kind
 
 SAMPLES = 12
 APIS = [route.api for route in ROUTES]
 hints_of = cache(get_type_hints)
+
+
+FIRST_IN_KAFKA_4 = {0: 3, 2: 1, 8: 2, 9: 1, 19: 2, 20: 1, 23: 2, 29: 1, 30: 1, 31: 1, 32: 1, 35: 1}
+"""The oldest version that kio has, by API key, if Kafka 4 has removed earlier ones that we serve."""
+
+
+def known_to_kio(api):
+    return range(FIRST_IN_KAFKA_4.get(api.key, api.min_version), api.max_version + 1)
 
 
 def scalars(kafka_type, rng):
@@ -36,6 +45,8 @@ def scalars(kafka_type, rng):
         return 2 * [rng.choice([-limit, -1, 0, limit - 1, rng.randrange(-limit, limit)])]
     milliseconds = rng.randrange(2**31)
     return {
+        "uint16": 2 * [rng.randrange(2**16)],
+        "float64": 2 * [rng.uniform(-1e9, 1e9)],
         "bool": 2 * [rng.random() < 0.5],
         "string": 2 * [rng.choice(["", "a", "größe", "x" * 200])],
         "bytes": 2 * [rng.randbytes(rng.choice([0, 1, 200]))],
@@ -98,7 +109,7 @@ def encoded_by_kio(message, **header_fields):
 @pytest.mark.parametrize("api", APIS, ids=lambda api: api.name)
 def test_requests_that_kio_encodes_are_decoded_to_the_same_values(api):
     rng = random.Random(api.key)
-    for version in api.versions:
+    for version in known_to_kio(api):
         for _ in range(SAMPLES):
             theirs, ours = messages(load_request_schema(api.key, version), api.request, version, rng, True)
             data = encoded_by_kio(
@@ -112,7 +123,7 @@ def test_requests_that_kio_encodes_are_decoded_to_the_same_values(api):
 @pytest.mark.parametrize("api", APIS, ids=lambda api: api.name)
 def test_responses_are_encoded_to_the_same_bytes_as_by_kio(api):
     rng = random.Random(api.key)
-    for version in api.versions:
+    for version in known_to_kio(api):
         for _ in range(SAMPLES):
             theirs, ours = messages(load_response_schema(api.key, version), api.response, version, rng, False)
 
@@ -123,12 +134,43 @@ def test_responses_are_encoded_to_the_same_bytes_as_by_kio(api):
 def test_a_decoded_request_is_encoded_as_it_came(api):
     """The tests' own client depends on this."""
     rng = random.Random(api.key)
-    for version in api.versions:
+    for version in known_to_kio(api):
         _, request = messages(load_request_schema(api.key, version), api.request, version, rng, True)
         codec, out = codec_of(api.request, version, is_flexible=version >= api.flexible_since), bytearray()
         codec.write(out, request)
 
         assert codec.read(Reader(bytes(out))) == request
+
+
+def our_layout(kind, version):
+    if (inner := item_kind(kind)) is not None:
+        return [our_layout(inner, version)]
+    if not dataclasses.is_dataclass(kind):
+        return fixed_format(kind) or kind.__name__
+    return tuple(our_layout(each.kind, version) for each in fields_of(kind, version))
+
+
+def old_layout(kind):
+    if isinstance(kind, types.Array):
+        return [old_layout(kind.array_of)]
+    if isinstance(kind, types.Schema):
+        return tuple(map(old_layout, kind.fields))
+    codes = {"Int8": "b", "Int16": "h", "Int32": "i", "Int64": "q", "Boolean": "?", "Bytes": "bytes"}
+    return "str" if isinstance(kind, types.String) else codes[kind.__name__]
+
+
+@pytest.mark.parametrize(
+    "api", [api for api in APIS if api.key in FIRST_IN_KAFKA_4], ids=lambda api: api.name
+)
+def test_versions_that_kafka_4_has_removed_have_the_layout_that_kafka_python_gives_them(api):
+    modules = (admin, commit, list_offsets, offset_for_leader_epoch, produce)
+    theirs = {name: each for module in modules for name, each in vars(module).items()}
+    for version in range(FIRST_IN_KAFKA_4[api.key]):
+        for ours, kind in ((api.request, "Request"), (api.response, "Response")):
+            expected = old_layout(theirs[f"{api.name}{kind}_v{version}"].SCHEMA)
+            if ours.__name__ == "DescribeLogDirsRequest":  # Theirs lacks an array. Kafka's equals version 1.
+                expected = our_layout(ours, 1)
+            assert our_layout(ours, version) == expected
 
 
 def test_error_codes_have_kafkas_numbers():

@@ -7,7 +7,9 @@ from inspect import signature
 import pytest
 
 from streamkeep import Producer, Quota
+from streamkeep_broker.kafka.connection import STALLED_S
 from streamkeep_broker.kafka.data_path import fetch as fetch_module
+from streamkeep_broker.kafka.data_path.readers import READER_LIFETIME_REQUESTS
 from streamkeep_broker.kafka.wire import log_offsets, producers
 from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.records import FETCH, PRODUCE, READ_COMMITTED
@@ -16,6 +18,7 @@ from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.limits import MIB
 from streamkeep_common.records import Codec
 from tests.support.kafka.batches import (
+    FETCH_BY_NAME,
     TIME_MS,
     Row,
     altered,
@@ -111,9 +114,33 @@ async def test_every_version_writes_and_reads_records(world, client):
         ).base_offset == offset
 
     for version in FETCH.versions:
-        response = await fetch(client, "t", version=version)
+        response = await fetch(client, "t", version=version, topic_id=partition_image(world).topic_id)
         assert values(response) == [b"%d" % each for each in PRODUCE.versions]
         assert response.high_watermark == response.last_stable_offset == len(PRODUCE.versions)
+    assert (await fetch(client, "t", version=13, topic_id=b"x" * 16)).error_code == ErrorCode.UNKNOWN_TOPIC_ID
+
+
+@simulated()
+async def test_an_old_message_format_is_refused_with_an_error_that_its_client_knows(world, client):
+    old = ONE[:16] + b"\x01" + ONE[17:]
+
+    codes = [(await produce(client, "t", old, version=version)).error_code for version in (2, 3)]
+    assert codes == [ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT, ErrorCode.INVALID_RECORD]
+
+
+@simulated(settings={"cleanup_policy": "compact"})
+async def test_only_the_invalid_records_of_a_batch_are_blamed(world, client):
+    good, keyless = Row(b"v", b"k"), Row(b"v")
+    future, negative = Row(b"v", b"k", timestamp_ms=2**45), Row(b"v", b"k", timestamp_ms=-5)
+
+    async def blamed(*rows):
+        response = await produce(client, "t", kafka_batch(rows, codec=Codec.LZ4))
+        return response.error_code, [each.batch_index for each in response.record_errors]
+
+    assert await blamed(good, keyless, good, keyless) == (ErrorCode.INVALID_RECORD, [1, 3])
+    assert await blamed(good, good, future) == (ErrorCode.INVALID_TIMESTAMP, [2])
+    assert await blamed(good, negative, keyless) == (ErrorCode.INVALID_TIMESTAMP, [1, 2])
+    assert await blamed(good) == (ErrorCode.NONE, [])
 
 
 @simulated(settings={"max_batch_bytes": 1_024, "cleanup_policy": "compact"})
@@ -321,8 +348,8 @@ async def test_a_waiting_fetch_ends_when_its_topic_is_deleted_and_leaves_no_read
 
 @simulated(partitions=2)
 async def test_a_connection_forgets_partitions_that_it_no_longer_fetches(world, client):
-    await client.call(FETCH, fetch_request("t", {0: 0, 1: 0}))
-    for _ in range(2 * fetch_module.READER_LIFETIME_REQUESTS):
+    await client.call(FETCH_BY_NAME, fetch_request("t", {0: 0, 1: 0}))
+    for _ in range(2 * READER_LIFETIME_REQUESTS):
         await fetch(client, "t")
 
     assert {each.name: each.readers for each in world.broker.partitions} == {"t-0": 1, "t-1": 0}
@@ -335,7 +362,7 @@ async def test_size_limits_hold_except_for_the_first_batch_and_every_partition_g
         await produce(client, "t", batch, partition=index)
 
     async def batch_counts(**limits):
-        response = await client.call(FETCH, fetch_request("t", {0: 0, 1: 0}, **limits))
+        response = await client.call(FETCH_BY_NAME, fetch_request("t", {0: 0, 1: 0}, **limits))
         return tuple(len(split_batches(each.records)) for each in response.responses[0].partitions)
 
     assert await batch_counts() == (3, 3)
@@ -354,7 +381,7 @@ async def test_no_partition_starves_however_the_client_rotates_its_requests(worl
         served = []
         for turn in range(4):
             offsets = {(turn * step + each) % 4: 0 for each in range(4)}
-            response = await client.call(FETCH, fetch_request("t", offsets, partition_max_bytes=1))
+            response = await client.call(FETCH_BY_NAME, fetch_request("t", offsets, partition_max_bytes=1))
             served += [each.partition_index for each in response.responses[0].partitions if each.records]
         assert sorted(served) == [0, 1, 2, 3]
 
@@ -385,11 +412,52 @@ async def test_read_committed_hides_aborted_and_open_transactions_and_still_adva
         assert values(committed) == [b"committed"]
         assert (committed.last_stable_offset, committed.high_watermark) == (4, 5)
         assert [(each.is_control_batch, each.base_offset) for each in split_batches(only_a_gap.records)] == [
-            (True, 0)
+            (True, 1)  # the real abort marker
         ]
         assert (await list_offset(client, -1, isolation_level=READ_COMMITTED)).offset == 4
         assert (await list_offset(client, -1)).offset == 5
         await transaction.abort()
+
+
+@simulated()
+async def test_an_empty_batch_is_sent_only_if_no_record_follows_the_skipped_offsets(world, client):
+    async with (
+        Producer(world.client(), transactional_id="x") as first,
+        Producer(world.client(), transactional_id="y") as second,
+    ):
+        aborted, still_open = await first.begin_transaction(), await second.begin_transaction()
+        for transaction in (aborted, aborted, still_open):
+            await (await transaction.send("t", b"v"))
+        await aborted.abort()
+
+        response = await fetch(client, "t", isolation_level=READ_COMMITTED)
+        (batch,) = split_batches(response.records)
+        assert (batch.is_control_batch, batch.base_offset, batch.next_offset, list(batch)) == (
+            False,
+            1,
+            2,
+            [],
+        )
+        await still_open.abort()
+
+
+@simulated(settings={"cleanup_policy": "compact", "delete_retention_ms": 0, "segment_bytes": 4_096})
+async def test_a_compacted_topic_is_fetched_as_real_records_from_every_offset(world, client):
+    for number in range(12):  # A batch's last record is superseded, and every third batch is as a whole.
+        key = b"%d" % number if number % 3 else b"last"
+        await produce(client, "t", kafka_batch([Row(bytes(3_000), key), Row(b"v", b"last")]))
+    await produce(client, "t", kafka_batch([Row(None, b"last")]))
+    log = next(iter(world.broker.partitions)).log
+    await until(lambda: log.compacted.cleaned_end >= 20)
+    left = [*rows_by_offset((await fetch(client, "t")).records)]
+    assert len(left) < 15 and left[-1] == 24
+
+    for offset in range(25):
+        for limit in (1, MIB):
+            data = (await fetch(client, "t", offset, partition_max_bytes=limit)).records
+            assert all(not each.is_control_batch and list(each) for each in split_batches(data))
+            found = [each for each in rows_by_offset(data) if each >= offset]
+            assert found and found == [each for each in left if each >= offset][: len(found)]
 
 
 @simulated()
@@ -449,6 +517,9 @@ async def test_offsets_are_found_by_position_and_by_time(world, client):
     expected = [(3, -1), (0, -1), (1, TIME_MS + 20), (1, TIME_MS + 20), (-1, -1)]
     assert [(each.offset, each.timestamp) for each in found] == expected
     assert not any(each.error_code for each in found)
+    assert [(await list_offset(client, each)).offset for each in (-4, -5)] == [0, -1]
+    assert [(await list_offset(client, each, version=0)).old_style_offsets for each in (-1, -2)] == [[3], [0]]
+    assert await epoch_end(client, 0) == (0, 0, 3), "an offset that was copied from Kafka must not be rewound"
     assert (await list_offset(client, -3, version=6)).error_code == ErrorCode.UNSUPPORTED_VERSION
     assert (await list_offset(client, -1, topic="missing")).error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
@@ -479,20 +550,34 @@ async def test_a_leader_that_is_cut_off_says_nothing_that_would_move_a_consumer(
 
 
 @simulated(brokers=1, coordinators=1, broker_settings={"max_in_flight_bytes": str(16 * MIB)})
-async def test_fetches_get_one_batch_while_unread_responses_fill_the_memory_limit(world, client):
-    for _ in range(4):
-        await produce(client, "t", kafka_batch([bytes(MIB - 1_000)]))
-    stalled = [world.connect() for _ in range(5)]
+async def test_unread_responses_stay_within_the_memory_limit_and_do_not_stop_other_clients(world, client):
+    await produce(client, "t", kafka_batch([bytes(3 * MIB)]))
+    stalled = [world.connect() for _ in range(10)]
     for each in stalled:
         each.writer.set_reading(False)
-        each.send(FETCH, fetch_request("t", {0: 0}, partition_max_bytes=4 * MIB))
+    sent = [each.send(FETCH_BY_NAME, fetch_request("t", {0: 0}, max_wait_ms=500)) for each in stalled]
     await world.sleep(1)
-    assert len(values(await fetch(client, "t", partition_max_bytes=4 * MIB))) == 1
-    assert (await produce(client, "t", ONE)).error_code == ErrorCode.NONE
 
-    await stalled[0].close()
-    for each in stalled[1:]:
+    assert (await produce(client, "t", ONE)).error_code == ErrorCode.NONE
+    assert values(await fetch(client, "t", 1)) == [b"v"]
+    assert values(await fetch(client, "t")) == []
+    assert len(values(await fetch(client, "t", max_wait_ms=2_000 * int(STALLED_S)))) == 1
+    outcomes = []
+    for each, request in zip(stalled, sent, strict=True):
         each.writer.set_reading(True)
-    await world.sleep(1)
-    for _ in range(6):
-        assert len(values(await fetch(client, "t", partition_max_bytes=4 * MIB))) == 5
+        try:
+            outcomes.append(len(values((await each.receive(request)).responses[0].partitions[0])))
+        except ConnectionError:
+            outcomes.append("disconnected")
+    assert outcomes.count(0) == 7 and "disconnected" in outcomes
+
+
+@simulated(brokers=1, coordinators=1)
+async def test_a_paused_consumer_stays_connected_while_there_is_memory(world, client):
+    await produce(client, "t", kafka_batch([bytes(3 * MIB)]))
+    client.writer.set_reading(False)
+    sent = client.send(FETCH_BY_NAME, fetch_request("t", {0: 0}))
+    await world.sleep(3 * STALLED_S)
+    client.writer.set_reading(True)
+
+    assert len(values((await client.receive(sent)).responses[0].partitions[0])) == 1
