@@ -1,7 +1,7 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants \
-	mirror disaster
+	mirror disaster growth
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -18,6 +18,9 @@ failover: setup ## How long writes pause when a server dies, hangs or leaves (RO
 
 crash: setup ## kill -9 while producing, and simulated power cuts (KILLS, SEEDS)
 	KILLS=$(or $(KILLS),20) SEEDS=$(or $(SEEDS),1000) $(BIN)/pytest -n 2 -q --timeout 3600 tests/integration/crash tests/simulated --ignore tests/simulated/quorum --ignore tests/simulated/replication --ignore tests/simulated/transactions/test_transactions.py tests/unit/broker/test_crashes.py tests/unit/coordinator/test_durability.py
+
+growth: setup ## From 3 to 6 brokers and back under traffic, with kills during the rebalances (SEED)
+	$(BIN)/python -m tests.acceptance.growth $(or $(SEED),1)
 
 history: setup ## Linearizability of the quorum under kills, pauses and cut links (MINUTES, SEED)
 	$(BIN)/python -m tests.acceptance.quorum.history $(or $(MINUTES),5) $(or $(SEED),1)

@@ -72,7 +72,7 @@ SECTIONS = {
     "Cluster": {
         "cluster": LazyCommand(
             "streamctl.commands.cluster:cluster",
-            "Describe, initialize and upgrade the cluster, and check its health.",
+            "Describe, initialize, rebalance and upgrade the cluster, and check its health.",
         ),
         "broker": LazyCommand(
             "streamctl.commands.server.command:broker",

@@ -477,6 +477,7 @@ SHAPES: Mapping[str, Shape] = {
     "quorum add": _QUORUM,
     "quorum remove": _QUORUM,
     "quorum transfer": _QUORUM,
+    "cluster rebalance": [_MOVE],
     "cluster describe": {
         "cluster_id": "text",
         "cluster_epoch": "number",

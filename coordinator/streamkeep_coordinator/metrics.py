@@ -9,6 +9,7 @@ from streamkeep_common.server.metrics import Metrics
 from streamkeep_coordinator.consensus import Consensus, QuorumControl
 from streamkeep_coordinator.metadata.health import HealthCounter
 from streamkeep_coordinator.metadata.leadership.election_kinds import ElectionKind
+from streamkeep_coordinator.metadata.placement.balance_counter import BalanceCounter
 from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE
 
 COMMIT_BUCKETS_S = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
@@ -63,6 +64,7 @@ class CoordinatorMetrics:
             }
         )
         self._watch_health(image)
+        self._watch_balance(image)
 
     def watch_quorum(self, consensus: Consensus, control: QuorumControl, *, role: Callable[[], str]) -> None:
         """Register the gauges for the quorum. `role` returns the name of this coordinator's Raft role."""
@@ -97,6 +99,21 @@ class CoordinatorMetrics:
                 "reassigning_partitions": (
                     "Partitions whose replicas are being moved.",
                     lambda: counter.of(image()).reassigning,
+                ),
+            }
+        )
+
+    def _watch_balance(self, image: Callable[[], ClusterImage]) -> None:
+        counter = BalanceCounter()
+        self._show(
+            {
+                "rack_violation_partitions": (
+                    "Partitions whose replicas are not spread over the racks as evenly as they could be.",
+                    lambda: counter.of(image()).rack_violations,
+                ),
+                "cluster_uneven": (
+                    "1 if a broker has far more replicas or preferred leaders than one that could take some.",
+                    lambda: counter.of(image()).is_uneven,
                 ),
             }
         )

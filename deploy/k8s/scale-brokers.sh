@@ -1,6 +1,7 @@
 #!/bin/sh
 # Changes the number of brokers and loses nothing: scale-brokers.sh NUMBER [NAMESPACE]
 # The brokers with the highest ids are drained before they are removed. Their volumes stay until you delete them.
+# It ends by rebalancing the cluster. If that is interrupted, run the script again with the same number.
 set -eu
 case ${1:-} in "" | 0* | *[!0-9]*) echo "usage: $0 NUMBER [NAMESPACE]" >&2; exit 2 ;; esac
 wanted=$1 namespace=${2:-streamkeep}
@@ -28,6 +29,4 @@ while [ "$id" -gt "$wanted" ]; do
   id=$((id - 1))
 done
 kube rollout status statefulset/broker
-if [ "$wanted" -gt "$has" ]; then
-  echo "new brokers only get new partitions; to move existing ones: streamctl partition reassign --help"
-fi
+streamctl cluster rebalance --yes

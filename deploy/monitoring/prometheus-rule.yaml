@@ -72,6 +72,16 @@ spec:
       for: 15m
       labels: {severity: warning}
       annotations: {summary: "{{ $value }} partitions have a replica that is not in sync"}
+    - alert: StreamkeepRackViolation
+      expr: max by (namespace) (streamkeep_rack_violation_partitions) > 0
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "{{ $value }} partitions have more replicas in one rack than they need to"}
+    - alert: StreamkeepClusterUneven
+      expr: max by (namespace) (streamkeep_cluster_uneven) > 0
+      for: 15m
+      labels: {severity: warning}
+      annotations: {summary: "some brokers have far more replicas or leaders than others"}
     - alert: StreamkeepReplicaOffline
       expr: streamkeep_offline_replicas > 0
       for: 5m

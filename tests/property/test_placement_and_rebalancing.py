@@ -11,9 +11,12 @@ from collections import Counter
 
 import pytest
 
+from streamctl.reports.balance import imbalances
 from streamkeep_common.limits import MIB
 from streamkeep_common.topics import OFFSETS_TOPIC
 from streamkeep_coordinator.metadata.elections import elect
+from streamkeep_coordinator.metadata.placement.balance_counter import BalanceCounter
+from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo
 from tests.support.placed_cluster import PlacedCluster
 
 SEEDS = int(os.environ.get("PLACEMENT_SEEDS", "30"))
@@ -169,3 +172,20 @@ def test_groups_are_spread_over_brokers_and_racks_in_whatever_order_they_start(r
     leaders = Counter(each.replicas[0] for each in cluster.image.topic(OFFSETS_TOPIC).partitions)
     assert max(leaders.values()) <= 17
     assert not crowded(cluster)
+
+
+def test_the_metrics_and_the_report_show_what_a_rebalance_then_repairs():
+    cluster, counter = PlacedCluster("aab"), BalanceCounter()
+    name = cluster.create(12, 3)
+
+    def reported():
+        topic = TopicInfo(
+            name=name, partitions=[PartitionInfo(replicas=e.replicas) for e in cluster.partitions]
+        )
+        return [each[:2] for each in imbalances(list(cluster.image.brokers.values()), [topic])]
+
+    assert (counter.of(cluster.image), reported()) == ((0, False), [])
+    cluster.add("c")
+    assert (counter.of(cluster.image), reported()) == ((12, True), [("rack", name), ("balance", "replicas")])
+    cluster.rebalance()
+    assert (counter.of(cluster.image), reported()) == ((0, False), [])

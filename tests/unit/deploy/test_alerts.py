@@ -31,6 +31,8 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepUnderMinIsr": {f"streamkeep_under_min_isr_partitions{{{LABELS}}}": "1"},
     "StreamkeepUncleanElection": {f'streamkeep_leader_elections_total{{{LABELS}, kind="unclean"}}': "rising"},
     "StreamkeepUnderReplicated": {f"streamkeep_under_replicated_partitions{{{LABELS}}}": "1"},
+    "StreamkeepRackViolation": {f"streamkeep_rack_violation_partitions{{{LABELS}}}": "1"},
+    "StreamkeepClusterUneven": {f"streamkeep_cluster_uneven{{{LABELS}}}": "1"},
     "StreamkeepReplicaOffline": {f"streamkeep_offline_replicas{{{LABELS}}}": "1"},
     "StreamkeepBrokerFenced": {f"streamkeep_fenced_brokers{{{LABELS}}}": "1"},
     "StreamkeepBrokerOverloaded": {f"streamkeep_overloaded{{{LABELS}}}": "1"},

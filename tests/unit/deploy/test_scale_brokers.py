@@ -35,7 +35,7 @@ def scale(*arguments: str) -> int:
 
 def commands(log: Path) -> list[str]:
     """Those that change something."""
-    words = ("drain", "scale", "decommission")
+    words = ("drain", "scale", "decommission", "rebalance")
     return [line for line in log.read_text().splitlines() if any(word in line.split() for word in words)]
 
 
@@ -49,6 +49,7 @@ def test_brokers_are_emptied_before_their_pods_go(log: Path) -> None:
         f"{ours} scale statefulset broker --replicas 3",
         f"{streamctl} broker decommission 5 --yes",
         f"{streamctl} broker decommission 4 --yes",
+        f"{streamctl} cluster rebalance --yes",
     ]
 
 
@@ -58,9 +59,13 @@ def test_no_pod_goes_whose_broker_cannot_be_emptied(log: Path, monkeypatch: pyte
     assert not [line for line in commands(log) if "scale" in line.split()]
 
 
-def test_more_are_only_started(log: Path) -> None:
+def test_more_are_started_and_then_given_their_share(log: Path) -> None:
     assert scale("7") == 0
-    assert commands(log) == ["--namespace streamkeep scale statefulset broker --replicas 7"]
+    streamctl = "--namespace streamkeep exec coordinator-1 --container coordinator -- streamctl"
+    assert commands(log) == [
+        "--namespace streamkeep scale statefulset broker --replicas 7",
+        f"{streamctl} cluster rebalance --yes",
+    ]
 
 
 def test_the_new_number_is_protected_from_the_next_apply(log):

@@ -140,6 +140,7 @@ PAGES = {
         ),
         ("Watch the progress of reassignments", "streamctl partition reassignments --watch"),
         ("Cancel a reassignment", "streamctl partition cancel flights:0"),
+        ("Use new brokers, and repair rack violations", "streamctl cluster rebalance --dry-run"),
         ("Drain a broker, or remove it permanently", "streamctl broker drain 3 --dry-run"),
         ("", "streamctl broker decommission 3"),
         ("Move leadership back to the preferred replicas", "streamctl partition elect"),

@@ -39,6 +39,10 @@ class Move(NamedTuple):
     target: Replicas
 
     @property
+    def key(self) -> tuple[str, int]:
+        return self.partition.topic, self.partition.number
+
+    @property
     def copies(self) -> Replicas:
         """The brokers that must copy the partition. There are none if only the order changes."""
         return tuple(each for each in self.target if each not in self.partition.replicas)

@@ -1,0 +1,68 @@
+"""A rebalance on real servers in virtual time: its rate limit, and what it does while a broker is down."""
+
+import asyncio
+
+import pytest
+
+from streamctl.cluster import Cluster
+from streamctl.commands.rebalance.proposal import propose
+from streamctl.commands.rebalance.running import Run
+from streamctl.commands.rebalance.schedule import Schedule
+from streamctl.errors import CommandError
+from streamkeep import Admin, Producer
+from streamkeep_common.limits import MIB
+from tests.sim.simulation import run_simulation
+from tests.sim.whole_cluster import WholeCluster
+
+
+async def rebalance(cluster, rate_bytes=0):
+    proposal = await propose(cluster)
+    schedule = Schedule(proposal.moves, proposal.begun, at_once=4, rate_bytes=rate_bytes)
+    await Run(cluster, schedule, limits_copies=True).until_done(lambda _: None, stall_timeout_s=10)
+
+
+async def one_of(world):
+    await world.start_coordinator()
+    await world.start_broker(1)
+
+
+def test_a_large_copy_keeps_to_the_rate_and_slow_progress_is_not_a_stall():
+    async def story(simulation):
+        world = WholeCluster(simulation, brokers=2)
+        await one_of(world)
+        async with world.client() as client, Admin(client) as admin, Producer(client) as producer:
+            await admin.create_topic("t", partitions=1)
+            for _ in range(48):
+                await producer.send("t", world.rng.randbytes(MIB // 2))
+            await producer.flush()
+            await world.start_broker(2)
+            await admin.drain_broker(1)
+            began_s = client.clock.monotonic()
+            await rebalance(Cluster(client, admin, warn=pytest.fail), rate_bytes=MIB)
+            assert 20 < client.clock.monotonic() - began_s < 30
+            assert list((await admin.describe_topic("t")).partitions[0].replicas) == [2]
+
+    run_simulation(1, story)
+
+
+def test_a_rebalance_names_the_broker_that_it_waits_for_and_resumes_once_that_is_back():
+    async def story(simulation):
+        world, warnings = WholeCluster(simulation, brokers=3), []
+        await one_of(world)
+        async with world.client() as client, Admin(client) as admin:
+            cluster = Cluster(client, admin, warn=warnings.append)
+            await admin.create_topic("t", partitions=12)
+            await world.start_broker(2)
+            await world.start_broker(3)
+            running = asyncio.ensure_future(rebalance(cluster))
+            while not await admin.list_reassignments():
+                await world.sleep(0.001)
+            world.brokers[3].kill()
+            with pytest.raises(CommandError, match="waiting for broker 3"):
+                await running
+            await world.start_broker(3)
+            await rebalance(cluster)
+            brokers = (await admin.describe_cluster()).brokers
+            assert [(each.replicas, each.leaders) for each in brokers] == [(4, 4)] * 3
+
+    run_simulation(1, story)
