@@ -37,6 +37,7 @@ from streamkeep.offsets import Isolation
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.topic_partition import AnyTopicPartition, TopicPartition
+from streamkeep.user_functions import UNRUN, unrun_error
 from streamkeep.user_values import check_max_records
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
@@ -158,7 +159,8 @@ class Consumer(Handle, Generic[K, V]):
         on_lost: Hook | None = None,
     ) -> None:
         """Subscribe to topics and join the group, like `streamkeep.Consumer.subscribe`. The rebalance hooks
-        are plain functions that run on the iterating thread, and they may use this consumer.
+        are plain functions that run on the iterating thread, and they may use this consumer. An async
+        hook raises TypeError.
         """
         self._cross(
             partial(
@@ -412,7 +414,9 @@ class Consumer(Handle, Generic[K, V]):
         if notice is None:
             return False
         try:
-            self.member.hooks[notice.kind](notice.partitions)
+            answer: object = self.member.hooks[notice.kind](notice.partitions)
+            if isinstance(answer, UNRUN):
+                raise unrun_error(answer)
         finally:
             self._run(self.member.end_notice)
         return True

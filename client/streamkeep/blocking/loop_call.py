@@ -51,8 +51,12 @@ class _LoopCall(Generic[T]):
 
     def begin(self) -> None:
         """Start the coroutine as a task. This must be called on the event loop's thread."""
-        self._task = start_task(self._work())
+        self._task = start_task(self._run())
         self._task.add_done_callback(lambda _ended: self._ended.open())
+
+    async def _run(self) -> T:
+        """Call the work within its task, so that the waiting thread also gets the error of a wrong call."""
+        return await self._work()
 
     def cancel(self) -> None:
         """Cancel the coroutine's task, if it has started. This must be called on the event loop's thread."""

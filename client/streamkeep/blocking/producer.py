@@ -28,7 +28,7 @@ from streamkeep.producer.arguments import (
 )
 from streamkeep.producer.delivery import RecordMetadata
 from streamkeep.producer.encoding import RecordEncoder
-from streamkeep.producer.interceptors import Passage, ProducerInterceptor
+from streamkeep.producer.interceptors import Passage, ProducerInterceptor, checked_interceptors
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.options import MAX_BATCH_BYTES, Compression, ProducerArguments, options_of
 from streamkeep.producer.record import ProducerRecord, header_tuple, records_of
@@ -139,7 +139,7 @@ class Producer(Handle, Generic[K, V]):
         )
         self._pump = Pump(self._on_loop, self._staging)
         self._encoder = RecordEncoder(key_serializer, value_serializer)
-        self._interceptors = tuple(interceptors)
+        self._interceptors = checked_interceptors(interceptors)
         self._is_raw = key_serializer is BYTES and value_serializer is BYTES and not interceptors
         self._is_started = False
         super().__init__(self._pump, on_fork=self._staging.forget)

@@ -317,8 +317,8 @@ class Consumer(Generic[K, V]):
         instead, and `commit()` does nothing in that call.
 
         `close` also calls `on_revoked`. A `commit()` there skips the most recent record or batches, unless
-        your `for` loop ended without an exception. If you read with `next_batches` or `anext`, commit before
-        you close.
+        your `for` loop ended without an exception and cannot have caught one. Do not rely on that exception
+        to the rule, which is deprecated: commit before you leave the loop or close.
         """
         await self.member.subscribe(
             topics, tied=tied, on_assigned=on_assigned, on_revoked=on_revoked, on_lost=on_lost
@@ -425,7 +425,7 @@ class Consumer(Generic[K, V]):
 
         Without `offsets`, the most recent record or batches are left out if processing may have failed: that
         is, while an exception or cancellation is being handled, or after one has ended your `for` loop. They
-        are committed in the background if you then read on, or leave the loop with `break`.
+        are committed in the background if you then read on.
 
         Raises UnknownMemberError if this member's partitions have been reassigned, in which case their new
         owners read the uncommitted records again, and PartitionNotOwnedError for a partition that is not

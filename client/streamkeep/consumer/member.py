@@ -55,7 +55,9 @@ from streamkeep.topic_partition import (
     topic_partition_of,
     topic_partitions_of,
 )
+from streamkeep.user_functions import ASYNC, UNRUN, check_function, check_methods, unrun_error
 from streamkeep.user_values import offset_of
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     ClosedError,
     InvalidTransactionStateError,
@@ -90,6 +92,13 @@ OVERLAPPING_READS = (
     "another task or thread is already reading from this consumer; give each a consumer of its own, or read "
     "in one place and pass the records on"
 )
+
+_DOUBTFUL_BREAK = (
+    "the last record or batch is not committed and will be read again, because the loop that ended with "
+    "`break` or `return` may have caught an exception; call commit() once a record has been processed"
+)
+
+_logger = get_logger(__name__)
 
 
 class NoticePending(Exception):  # noqa: N818 - this is control flow, not an error
@@ -139,6 +148,8 @@ class Member:
         self._decoder = BatchDecoder(keys, values)
         self.schemas = self._decoder.schemas
         self._interceptors = tuple(arguments["interceptors"])
+        check_methods(self._interceptors, "on_consume")
+        check_methods((keys, values), "decode")
         self._is_raw = keys is BYTES and values is BYTES and not self._interceptors
         """Whether batches can be returned as fetched, because there are no serializers or interceptors."""
         self._is_threaded = thread_cursor is not None
@@ -146,6 +157,7 @@ class Member:
         self._manual_commits: ManualCommits | None = None
         self._committing: asyncio.Task[None] | None = None
         self._counts = ConsumerCounts()
+        self._warnings: set[str] = set()
         self._is_closing = False
         self._ended = asyncio.Event()
         self._waiting: asyncio.Task[Any] | None = None
@@ -221,6 +233,9 @@ class Member:
         self._check_subscribable()
         subscription = subscription_of(topics, tied)
         subscription.assignor = self.options.group.assignor
+        for name, hook in (("on_assigned", on_assigned), ("on_revoked", on_revoked), ("on_lost", on_lost)):
+            if hook is not None:
+                check_function(hook, name, *(() if self._is_threaded else (ASYNC,)))
         hooks = {Kind.ASSIGNED: on_assigned, Kind.REVOKED: on_revoked, Kind.LOST: on_lost or on_revoked}
         self.hooks = {kind: hook for kind, hook in hooks.items() if hook is not None}
         if self._committing is not None:  # Left over from a manual assignment.
@@ -270,7 +285,9 @@ class Member:
         try:
             answer = self.hooks[notice.kind](notice.partitions)
             if inspect.isawaitable(answer):
-                await answer
+                answer = await answer
+            if isinstance(answer, UNRUN):
+                raise unrun_error(answer)
         finally:
             self.end_notice()
 
@@ -402,9 +419,7 @@ class Member:
                 fetcher.seek(reader, offset)
             # If a partition was revoked and then assigned again, a transaction refuses to commit its offset
             # until the program has read from it. This offset is known to be current, so no read is needed.
-            self._checked_commits().uncommitted.deliver(
-                partition, reader.mark, offset, offset, now_s=self._client.clock.monotonic()
-            )
+            self._checked_commits().uncommitted.deliver(partition, reader.mark, offset, offset)
 
     def position(self, topic_partition: tuple[str, int]) -> int:
         return self.cursor.position(self._reader(topic_partition))
@@ -608,6 +623,14 @@ class Member:
         commits.is_unconfirmed = commits.is_failing or loop is not Outcome.PROCESSED
         if not commits.is_unconfirmed:
             commits.commit_postponed()
+        is_expected = Kind.REVOKED in self.hooks or commits.is_postponed
+        if loop is Outcome.DOUBTFUL and is_expected and not commits.is_failing and commits.positions():
+            self.warn_once(_DOUBTFUL_BREAK)
+
+    def warn_once(self, message: str) -> None:
+        if message not in self._warnings:
+            self._warnings.add(message)
+            _logger.warning("group '%s': %s", self.options.group.group, message)
 
     # --- reading ---
 
@@ -680,7 +703,7 @@ class Member:
         uncommitted = None if self.commits is None else self.commits.uncommitted
         if uncommitted is not None and uncommitted.is_stranded:
             if uncommitted.is_in_doubt:  # Where to rewind to depends on an outcome that is unknown.
-                uncommitted.missed_abort(self._client.clock.monotonic())
+                uncommitted.missed_abort()
             else:
                 self.rewind()
         self.cursor.begin_read()
@@ -743,11 +766,7 @@ class Member:
             self.cursor.in_progress.setdefault(batch.topic_partition, batch.offsets[0])
             if self.commits is not None:
                 self.commits.uncommitted.deliver(
-                    batch.topic_partition,
-                    batch.source,
-                    batch.offsets[0],
-                    batch.offsets[-1] + 1,
-                    now_s=self._client.clock.monotonic(),
+                    batch.topic_partition, batch.source, batch.offsets[0], batch.offsets[-1] + 1
                 )
         if group is not None:
             group.deliver(self.cursor.in_progress)

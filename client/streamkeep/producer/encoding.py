@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 from streamkeep.producer.record import ProducerRecord
 from streamkeep.serializers import BYTES, FetchesSchemas, SchemaRegistryError, Serializer
+from streamkeep.user_functions import check_methods
 from streamkeep.user_values import partition_number
 from streamkeep_common.errors import RecordEncodeError
 
@@ -22,6 +23,7 @@ class RecordEncoder:
     """Encodes keys and values, each with its own serializer. Raises RecordEncodeError if one fails."""
 
     def __init__(self, key_serializer: Serializer[Any], value_serializer: Serializer[Any]) -> None:
+        check_methods((key_serializer, value_serializer), "encode")
         self._serializers: dict[Field, Serializer[Any]] = {"key": key_serializer, "value": value_serializer}
         self.unprepared = [each for each in self._serializers.values() if isinstance(each, FetchesSchemas)]
         """The serializers that have yet to get their schema from a registry."""

@@ -7,6 +7,7 @@ from typing import Any
 
 from streamkeep.producer.delivery import Delivery, RecordMetadata, watch
 from streamkeep.producer.record import ProducerRecord
+from streamkeep.user_functions import check_methods
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -31,6 +32,13 @@ class ProducerInterceptor:
 
     def on_failed(self, record: ProducerRecord[Any, Any], error: BaseException) -> None:
         """Called when the record could not be buffered or delivered, with the error that the caller gets."""
+
+
+def checked_interceptors(interceptors: Sequence[ProducerInterceptor]) -> tuple[ProducerInterceptor, ...]:
+    """Return the interceptors as a tuple. Raises TypeError if one has a method that would never run."""
+    given = tuple(interceptors)
+    check_methods(given, "on_send", "on_acknowledged", "on_failed")
+    return given
 
 
 class Passage:

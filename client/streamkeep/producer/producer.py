@@ -39,7 +39,7 @@ from streamkeep.producer.buffer_pool import BufferPool
 from streamkeep.producer.columns import Columns, checked_columns, columns_of, indexes_by_partition
 from streamkeep.producer.delivery import Deliveries, Delivery, RecordMetadata, Span, delivery_of
 from streamkeep.producer.encoding import RecordEncoder
-from streamkeep.producer.interceptors import Passage, ProducerInterceptor
+from streamkeep.producer.interceptors import Passage, ProducerInterceptor, checked_interceptors
 from streamkeep.producer.metrics import ProducerCounts, ProducerMetrics
 from streamkeep.producer.options import (
     MAX_BATCH_BYTES,
@@ -187,7 +187,7 @@ class Producer(Generic[K, V]):
         self._is_raw = key_serializer is BYTES and value_serializer is BYTES and not interceptors
         """Whether records can take the fast path, because there are no serializers or interceptors."""
         self._encoder = RecordEncoder(key_serializer, value_serializer)
-        self._interceptors = tuple(interceptors)
+        self._interceptors = checked_interceptors(interceptors)
         self._init_state(options)
 
     def _init_client(
@@ -235,7 +235,7 @@ class Producer(Generic[K, V]):
             TransactionSession(self._client, self._options) if self._options.transactional_id else None
         )
         self._latest: TransactionState | None = None
-        self._consumers = NamedConsumers(self._clock)
+        self._consumers = NamedConsumers(self._options.transactional_id)
         self._beginning = asyncio.Lock()
 
     # --- lifecycle ---

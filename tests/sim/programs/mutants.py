@@ -48,6 +48,11 @@ async def forget_starts(self, starts):
     self._publish()
 
 
+def trust_every_break(code, correct=loops._outcome, **offsets):
+    outcome = correct(code, **offsets)
+    return Outcome.PROCESSED if outcome is Outcome.DOUBTFUL else outcome
+
+
 def _mutant(name, mistake, owner, method, replacement):
     return Mutant(name, mistake, partial(patch.object, owner, method, replacement), in_generated_programs)
 
@@ -73,6 +78,13 @@ MUTANTS = (
         loops,
         "_outcome",
         lambda *_arguments, **_offsets: Outcome.PROCESSED,
+    ),
+    _mutant(
+        "caught-then-break",
+        "a `break` counts as success although the loop has caught an exception",
+        loops,
+        "_outcome",
+        trust_every_break,
     ),
     _mutant(
         "undecodable-is-done",

@@ -15,7 +15,9 @@ RAISED = {"exception": LookupError, "ctrl-c": KeyboardInterrupt, "exit": SystemE
 AT_RECORDS = (*RAISED, "break", "seek back")
 AT_AWAITS = ("cancel", "timeout", "kill")
 IN_CALLBACKS = ("undecodable", "undecodable, caught", "ctrl-c in serializer", "ctrl-c in interceptor", "hook")
-FAULTS = (*AT_RECORDS, *AT_AWAITS, *IN_CALLBACKS)
+HANDLERS = ("except", "except, finally", "except, with", "nested handlers", "suppress")
+"""Exceptions that the loop catches itself, in each of these ways, before it leaves with `break`."""
+FAULTS = (*HANDLERS, *AT_RECORDS, *AT_AWAITS, *IN_CALLBACKS)
 
 _STOP_THE_LOOP = ("ctrl-c", "exit", "ctrl-c in serializer", "ctrl-c in interceptor")
 """If one of these ends a task, asyncio stops its event loop, which the whole simulation shares."""
@@ -41,4 +43,6 @@ class Plan:
         closes = rng.choice(CLOSES[:-1] if fault in _STOP_THE_LOOP else CLOSES)
         commits = rng.choice(TRANSACTIONAL_COMMITS if is_transactional else PLAIN_COMMITS)
         countdown = rng.randint(1, 25 if fault in AT_AWAITS else 4)
+        if fault in HANDLERS:  # A commit() of the program's own after such a loop covers the failed record.
+            return cls("records", commits if is_transactional else "on_revoked", closes, fault, countdown)
         return cls(rng.choice(READS), commits, closes, fault, countdown)

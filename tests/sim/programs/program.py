@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import types
-from contextlib import AsyncExitStack, aclosing, suppress
+from contextlib import AsyncExitStack, aclosing, nullcontext, suppress
 
 from streamkeep import Consumer, ConsumerInterceptor, Producer
 from streamkeep.errors import RecordDecodeError, TransactionAbortedError
-from tests.sim.programs.plan import AT_AWAITS, RAISED
+from tests.sim.programs.plan import AT_AWAITS, HANDLERS, RAISED
 
 GROUP, INPUT, OUTPUT = "programs", "in", "out"
 PARTITIONS = 3
@@ -119,7 +119,9 @@ class Program(ConsumerInterceptor):
     async def _loop(self):
         self._phase = "read"
         consumer = self.consumer
-        if self._plan.reads == "records":
+        if self._plan.fault in HANDLERS:
+            await _CATCHING_LOOPS[self._plan.fault](consumer, self._step)
+        elif self._plan.reads == "records":
             async for record in consumer:
                 if not await self._step([record]):
                     break
@@ -233,6 +235,8 @@ class Program(ConsumerInterceptor):
     def _raise_if_due(self):
         if self._plan.fault in RAISED and self._strikes(self._plan.fault):
             raise RAISED[self._plan.fault]
+        if self._plan.fault in HANDLERS and self._strikes(self._plan.fault):
+            raise LookupError
 
     def _suspended(self):
         fault = self._plan.fault
@@ -261,3 +265,58 @@ class Program(ConsumerInterceptor):
 
 def _offsets_after(records):
     return {(INPUT, record.partition): record.offset + 1 for record in records}
+
+
+async def _except(consumer, step):
+    async for record in consumer:
+        try:
+            await step([record])
+        except LookupError:
+            break
+
+
+async def _except_and_finally(consumer, step):
+    async for record in consumer:
+        try:
+            await step([record])
+        except LookupError:
+            break
+        finally:
+            await asyncio.sleep(0)
+
+
+async def _except_in_with(consumer, step):
+    async for record in consumer:
+        async with nullcontext():
+            try:
+                await step([record])
+            except LookupError:
+                break
+
+
+async def _nested_handlers(consumer, step):
+    async for record in consumer:
+        has_failed = False
+        try:
+            await step([record])
+        except LookupError:
+            try:
+                await asyncio.sleep(0)
+                raise OSError
+            except OSError:
+                has_failed = True
+        if has_failed:
+            break
+
+
+async def _suppress(consumer, step):
+    async for record in consumer:
+        with suppress(LookupError):
+            await step([record])
+            continue
+        break
+
+
+_CATCHING_LOOPS = dict(
+    zip(HANDLERS, (_except, _except_and_finally, _except_in_with, _nested_handlers, _suppress), strict=True)
+)

@@ -188,3 +188,47 @@ def test_another_spelling_of_the_same_command_keeps_the_name():
         for topics in ("a,b", "b,a")
     }
     assert len(names) == 1
+
+
+@dataclass
+class YieldsInWrite(Sample):
+    async def write(self, records):
+        yield records
+
+
+@dataclass
+class AsyncBatching(Sample):
+    async def batching(self):
+        pass
+
+
+class AsyncTransform:
+    async def __call__(self, record):
+        return record
+
+
+async def async_generator(record):
+    yield record
+
+
+ASYNC_TRANSFORM = AsyncTransform()
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({"connector": f"{__name__}:YieldsInWrite"}, "write must be an async function"),
+        ({"connector": f"{__name__}:AsyncBatching"}, "batching must be a plain function"),
+        ({"transform": f"{__name__}:ASYNC_TRANSFORM"}, "must not be async"),
+        ({"transform": f"{__name__}:async_generator"}, "must not be async"),
+    ],
+)
+def test_a_function_that_would_never_run_is_refused(settings, message):
+    with pytest.raises(Refused, match=message):
+        factory(**settings)
+
+
+@pytest.mark.parametrize("result", [{}, "", b""])
+def test_an_empty_value_from_a_transform_does_not_drop_its_record(result):
+    with pytest.raises(Refused, match="must return a Record"):
+        apply_transforms([lambda _record: result], Record("t", b"v"))

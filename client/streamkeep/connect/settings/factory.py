@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from streamkeep.connect.connector import BaseSink, Connector
+from streamkeep.connect.connector import BaseSink, Connector, Source
 from streamkeep.connect.context import Context
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.policy import UNRESTRICTED, Policy
@@ -22,6 +23,7 @@ from streamkeep.connect.settings.secrets import (
     strings_in,
 )
 from streamkeep.connect.settings.transforms import BUILT_IN, Route, apply_transforms, load_transforms
+from streamkeep.user_functions import ASYNC_GENERATOR, PLAIN, kind_of
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -37,6 +39,7 @@ class Factory:
         self.definition = definition
         self.secrets = secrets or Secrets(policy)
         self.kind = load_connector(definition.connector, policy)
+        _check_methods(self.kind)
         self.settings = settings_of(self.kind)
         self.is_sink = issubclass(self.kind, BaseSink)
         self.transforms = load_transforms(definition, policy)
@@ -107,3 +110,14 @@ class Factory:
             raise Refused("a sink needs 'topics' or 'topic_pattern' at the top of the file")
         if has_topics and not self.is_sink:
             raise Refused("'topics' and 'topic_pattern' are for sinks, and this connector is a source")
+
+
+def _check_methods(kind: type[Connector]) -> None:
+    """Raise Refused if the connector overrides a method with a kind of function that would never run."""
+    for base in (each for each in kind.__mro__ if each.__module__ == Connector.__module__):
+        for name, declared in vars(base).items():
+            if inspect.isfunction(declared) and callable(method := getattr(kind, name)):
+                expected = ASYNC_GENERATOR if declared is Source.read else kind_of(declared)
+                # A plain function may return the coroutine or the iterator of another one.
+                if kind_of(method) not in (expected, PLAIN):
+                    raise Refused(f"{kind.__name__}.{name} must be {expected}, not {kind_of(method)}")

@@ -3,11 +3,10 @@ several, or None. The built-in transforms edit JSON objects."""
 
 from __future__ import annotations
 
-import inspect
 import math
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Literal, TypeAlias
@@ -22,6 +21,7 @@ from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.plugins import load_object
 from streamkeep.connect.settings.schema import build, suggestion
 from streamkeep.datatypes.times import TimeError, check_formats, format_of, iso_text, read_date, read_instant
+from streamkeep.user_functions import GENERATOR, PLAIN, kind_of
 
 Transform: TypeAlias = Callable[[Record], Record | Iterable[Record] | None]
 Row: TypeAlias = dict[str, Raw]
@@ -152,7 +152,8 @@ def apply_transforms(transforms: Sequence[Transform], record: Record) -> list[Re
 def _as_records(result: Record | Iterable[Record] | None) -> list[Record]:
     if result is None:
         return []
-    records = list(result) if isinstance(result, Iterable) else [result]
+    is_several = isinstance(result, Iterable) and not isinstance(result, str | bytes | Mapping)
+    records: list[Any] = list(result) if is_several else [result]  # type: ignore[arg-type]
     if not all(isinstance(each, Record) for each in records):
         raise Refused(f"a transform must return a Record, several or None, not {type(result).__name__}")
     return records
@@ -168,7 +169,7 @@ def _load(given: str | dict[str, Any], policy: Policy) -> Transform:
         found = build(found, settings)
     elif settings:
         raise Refused(f"transform {name} takes no settings, as it is not a dataclass")
-    if not callable(found) or inspect.iscoroutinefunction(found):
+    if not callable(found) or kind_of(found) not in (PLAIN, GENERATOR):
         raise Refused(f"transform {name} must be a function or other callable, and must not be async")
     return found
 

@@ -141,7 +141,8 @@ class GroupCommits:
         """Whether the consumer is closing without knowing that the application processed the most recent
         records.
         """
-        self._is_postponed = False
+        self.is_postponed = False
+        """Whether the last commit left out the most recent records, because they may have failed."""
         self._channel = channel
         self._clock = clock
         self._fetcher = fetcher
@@ -209,7 +210,7 @@ class GroupCommits:
         Raises the error of any offset that was not committed. `Scope.PROCESSED` leaves out the records that
         are still being processed; `commit_postponed` commits them later.
         """
-        self._is_postponed = offsets is None and scope is Scope.PROCESSED
+        self.is_postponed = offsets is None and scope is Scope.PROCESSED
         if offsets is None:
             if self.loss is not None:
                 raise self.loss.with_traceback(None)
@@ -220,8 +221,8 @@ class GroupCommits:
         """Commit in the background the records that the last commit left out because the application was
         handling an exception. Called once the application has recovered.
         """
-        if self._is_postponed:
-            self._is_postponed = False
+        if self.is_postponed:
+            self.is_postponed = False
             self._send_in_background(self.positions())
 
     async def store(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:

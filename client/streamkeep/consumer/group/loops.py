@@ -6,7 +6,8 @@ the consumer.
 
 Python does not tell an iterator how its loop ended. But CPython finalizes the iterator as soon as the loop
 ends, so the finalizer can inspect the current bytecode instruction. If that instruction does not show how the
-loop ended, the result is `Outcome.UNKNOWN`.
+loop ended, the result is `Outcome.UNKNOWN`. A `break` or `return` counts as success only if no exception
+handler leads to it.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ import dis
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Coroutine, Generator, Iterator
 from enum import Enum, auto
+from functools import lru_cache
+from itertools import pairwise
 from types import CodeType, FrameType
 from typing import Any, TypeVar
 
@@ -33,10 +36,9 @@ _OUTSIDE_THE_BODY = ("YIELD_VALUE", "END_ASYNC_FOR")
 """The bytecode instructions that show that the application's `for` loop was ended by something outside its
 body.
 """
-# Some of these unbind the name in `except ... as name`.
-_FILLERS = ("CACHE", "EXTENDED_ARG", "NOP", "SWAP", "LOAD_CONST", "STORE_", "DELETE_")
-"""Name prefixes of the bytecode instructions to ignore when working out how the application's `for` loop
-ended.
+_ENDS_FLOW = ("JUMP_FORWARD", "JUMP_BACKWARD", "RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS", "RERAISE")
+"""Name prefixes of the instructions after which the next one does not run. If one is missing here, more loops
+are doubted and no record is skipped.
 """
 
 _logger = get_logger(__name__)
@@ -48,6 +50,8 @@ class Outcome(Enum):
     UNKNOWN = auto()
     PROCESSED = auto()
     FAILED = auto()
+    DOUBTFUL = auto()
+    """The loop ended with `break` or `return`, but may have caught an exception before."""
 
 
 class LoopWatcher:
@@ -74,24 +78,44 @@ class LoopWatcher:
         return _AsyncGenerator(self, source) if self._has_group else source
 
 
+@lru_cache(maxsize=256)
 def _outcome(code: CodeType, *, began_at: int, ended_at: int) -> Outcome:
     """Infer whether a `for` loop ended normally or by an exception, from the bytecode offsets at which its
     iterator was created and released.
     """
-    bytecode = code.co_code
-    last = dis.opname[bytecode[ended_at]]
+    names = [dis.opname[each] for each in code.co_code[::2]]
+    first, last = names[began_at // 2], names[ended_at // 2]
     if last in _LOOP_EXITS:
-        is_in_handler = _first_instruction(bytecode[:ended_at:2][::-1]) == "POP_EXCEPT"
-        return Outcome.UNKNOWN if is_in_handler else Outcome.PROCESSED
+        return Outcome.DOUBTFUL if ended_at in _after_handlers(code, began_at) else Outcome.PROCESSED
     # An adapter such as `islice` may release the iterator at any instruction without an exception.
-    is_direct = _first_instruction(bytecode[began_at + 2 :: 2]) in _LOOP_HEADS
-    is_direct = is_direct and dis.opname[bytecode[began_at]] in ("GET_ITER", "GET_AITER")
+    second = next((name for name in names[began_at // 2 + 1 :] if name not in ("EXTENDED_ARG", "NOP")), "")
+    is_direct = first in ("GET_ITER", "GET_AITER") and second in _LOOP_HEADS
     return Outcome.FAILED if is_direct and last not in _OUTSIDE_THE_BODY else Outcome.UNKNOWN
 
 
-def _first_instruction(opcodes: bytes) -> str:
-    names = (dis.opname[each] for each in opcodes)
-    return next((name for name in names if not name.startswith(_FILLERS)), "")
+def _after_handlers(code: CodeType, began_at: int) -> set[int]:
+    """Return the offsets of the instructions that can run after an `except`, `finally` or `with` has received
+    an exception, without passing the start of the loop at `began_at`.
+    """
+    bytecode: Any = dis.Bytecode(code)
+    instructions = list(bytecode)
+    following: dict[int, list[int]] = {each.offset: [] for each in instructions}
+    for each, after in pairwise(instructions):
+        if not each.opname.startswith(_ENDS_FLOW):
+            following[each.offset].append(after.offset)
+    for each in instructions:
+        following[each.offset] += [each.argval] if each.opcode in dis.hasjrel else []
+        following[each.offset] += [
+            entry.target for entry in bytecode.exception_entries if entry.start <= each.offset < entry.end
+        ]
+    # While a call runs, the frame's offset may be that of a cache entry after the instruction.
+    start = max(offset for offset in following if offset <= began_at)
+    reached, waiting = {start}, [each.offset for each in instructions if each.opname == "PUSH_EXC_INFO"]
+    while waiting:
+        if (offset := waiting.pop()) not in reached:
+            reached.add(offset)
+            waiting += following[offset]
+    return reached
 
 
 class _Loop:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from streamkeep.consumer.group.unfinished import next_serial
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidTransactionStateError, StreamkeepError
 
@@ -24,8 +25,8 @@ class Span(NamedTuple):
     source: object
     start: int
     end: int
-    since_s: float
-    """When the first of these records was returned."""
+    serial: int
+    """The serial number of the read that returned the first of these records."""
 
 
 class _Drop(NamedTuple):
@@ -58,22 +59,25 @@ class Uncommitted:
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
 
-    def deliver(
-        self, partition: TopicPartition, source: object, start: int, end: int, *, now_s: float
-    ) -> None:
+    def deliver(self, partition: TopicPartition, source: object, start: int, end: int) -> None:
         known = self._spans.get(partition)
-        since_s = now_s
+        serial = next_serial()
         if known is not None and known.source is source and known.start < start:
             start = known.start
-            since_s = known.since_s if known.start < known.end else now_s
-        self._spans[partition] = Span(source, start, end, since_s)
+            serial = known.serial if known.start < known.end else serial
+        self._spans[partition] = Span(source, start, end, serial)
 
-    def missed_abort(self, at_s: float) -> None:
-        """Record that a transaction aborted at `at_s` without rewinding this consumer. If the consumer had
-        read past its committed offsets by then, the next transaction that commits its offsets fails.
+    def were_read_before(self, serial: int) -> bool:
+        """Return whether any uncommitted record was read before the event with this serial number."""
+        return any(span.start < span.end and span.serial < serial for span in self._spans.values())
+
+    def missed_abort(self, serial: int | None = None) -> None:
+        """Record that a transaction aborted without rewinding this consumer, by default just now. If the
+        consumer had read past its committed offsets by then, the next transaction that commits its offsets
+        fails.
         """
         # That commit would skip the records that the aborted transaction had processed.
-        if any(span.start < span.end and span.since_s <= at_s for span in self._spans.values()):
+        if self.were_read_before(next_serial() if serial is None else serial):
             self.missed = InvalidTransactionStateError(
                 "the offsets include records that were read before the last abort; they will be read "
                 "again, so discard the records that you hold and continue reading"

@@ -9,16 +9,22 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Protocol
 from weakref import WeakKeyDictionary
 
+from streamkeep.consumer.group.unfinished import UNFINISHED
 from streamkeep.groups.offsets import CommittedOffset, topic_offsets, with_topic_name
 from streamkeep.producer.transactions.session import TransactionSession
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnknownTopicError
-from streamkeep_common.seams.clock import Clock
 
 if TYPE_CHECKING:
     from streamkeep.consumer.member import Member
     from streamkeep.groups.membership import GroupMember
     from streamkeep_proto.v1.queues_pb2 import OffsetRanges
+
+_UNRELATED_ABORT = (
+    "another producer of this process aborted a transaction after this consumer had returned records that "
+    "are now being committed. If they were its input, their results are lost. Pass the consumer to "
+    "transaction(consumer), so that every abort rewinds it"
+)
 
 
 class TransactionJobs(ABC):
@@ -64,19 +70,28 @@ class NamedConsumers:
     their first uncommitted records.
     """
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
+    def __init__(self, transactional_id: str) -> None:
+        self._id = transactional_id
         self._consumers: WeakKeyDictionary[Member, None] = WeakKeyDictionary()
-        self._aborted_at_s: float | None = None
 
-    def add(self, consumer: Member) -> None:
-        if consumer not in self._consumers and self._aborted_at_s is not None:
-            _note_missed_abort(consumer, self._aborted_at_s)
+    def add(self, consumer: Member, *, is_late: bool = False) -> None:
+        """Add a consumer, and check whether it has read past the input of an earlier abort. `is_late` says
+        that the transaction has already begun.
+        """
+        if consumer not in self._consumers and consumer.commits is not None:
+            uncommitted, unfinished = consumer.commits.uncommitted, UNFINISHED.of(self._id)
+            if not uncommitted.is_stranded:  # Records whose transaction never began may be tried again.
+                uncommitted.missed_abort(unfinished.aborted if is_late else max(unfinished))
+            if is_late and uncommitted.missed is None and uncommitted.were_read_before(UNFINISHED.last_abort):
+                consumer.warn_once(_UNRELATED_ABORT)
         self._consumers[consumer] = None
+
+    def committed(self) -> None:
+        UNFINISHED.committed(self._id)
 
     def rewind(self) -> None:
         """Rewind all consumers to their first uncommitted records, after a transaction was aborted."""
-        self._aborted_at_s = self._clock.monotonic()
+        UNFINISHED.aborted(self._id)
         for consumer in list(self._consumers):
             consumer.rewind()
 
@@ -86,27 +101,24 @@ class NamedConsumers:
         """
         # Called when `begin_transaction` is interrupted while the previous transaction is still ending.
         # Rewinding now is impossible: the right offsets depend on whether that transaction commits.
-        self._aborted_at_s = self._clock.monotonic()
+        UNFINISHED.aborted(self._id)
         for consumer in list(self._consumers):
-            _note_missed_abort(consumer, self._aborted_at_s)
+            if consumer.commits is not None:
+                consumer.commits.uncommitted.missed_abort()
 
     def could_not_begin(self) -> None:
         """Record that a transaction failed to begin. The consumers used with this producer will reread their
         uncommitted records, unless another transaction begins before they read.
         """
-        self._aborted_at_s = self._clock.monotonic()
+        UNFINISHED.aborted(self._id)
         for consumer in list(self._consumers):
             consumer.rewind_on_next_read()
 
     def began(self) -> None:
+        UNFINISHED.began(self._id)
         for consumer in self._consumers:
             if consumer.commits is not None:
                 consumer.commits.uncommitted.is_stranded = False
-
-
-def _note_missed_abort(consumer: Member, at_s: float) -> None:
-    if consumer.commits is not None:
-        consumer.commits.uncommitted.missed_abort(at_s)
 
 
 class TransactionOffsets:

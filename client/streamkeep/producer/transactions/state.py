@@ -91,9 +91,9 @@ class TransactionState:
                     "the last commit got no response"
                 )
 
-    def offsets_of(self, consumer: Member) -> TransactionOffsets:
+    def offsets_of(self, consumer: Member, *, is_late: bool = True) -> TransactionOffsets:
         """Add the consumer to the transaction, and return the object that collects the offsets to commit for
-        it.
+        it. `is_late` is False only while the transaction begins.
         """
         self.check_open()
         new = TransactionOffsets(consumer, began_s=self._began_s)
@@ -103,7 +103,7 @@ class TransactionState:
                 "the transaction already commits offsets for another consumer of group "
                 f"'{new.identity.group}'; use only one consumer of each group in a transaction"
             )
-        self._consumers.add(consumer)
+        self._consumers.add(consumer, is_late=is_late)
         return offsets
 
     def add_input(self, source: Member | TransactionJobs) -> GroupMember:
@@ -111,7 +111,7 @@ class TransactionState:
         group membership of the consumer, or of the queue consumer that received the jobs.
         """
         if not isinstance(source, TransactionJobs):
-            return self.offsets_of(source).identity
+            return self.offsets_of(source, is_late=False).identity
         self._jobs = source, source._join_transaction()
         return self._jobs[1]
 
@@ -237,6 +237,7 @@ class TransactionState:
             self._aborted(aborted)
             return
         self.phase = Phase.COMMITTED
+        self._consumers.committed()
         self._end_jobs(None)
         for offsets in self._offsets.values():
             offsets.ended(is_committed=True)

@@ -356,3 +356,31 @@ def test_ctrl_c_while_a_transaction_begins_rewinds_the_consumer(cluster, monkeyp
         assert next(consumer).value == b"first"
         producer.begin_transaction(consumer).commit()
         assert consumer.committed()[topic, 0].offset == 1
+
+
+@pytest.mark.parametrize(("commits_itself", "offset", "warnings"), [(False, 3, 1), (True, 4, 0)])
+def test_a_loop_that_can_catch_exceptions_must_commit_its_last_record(
+    commits_itself, offset, warnings, caplog
+):
+    async def program(consumer, _world):
+        async for record in consumer:
+            with suppress(ConnectionError):
+                await asyncio.sleep(0)
+            if record.offset == 3:
+                break
+        if commits_itself:
+            await consumer.commit()
+
+    assert committed_after(program) == offset
+    assert caplog.text.count("call commit()") == warnings
+
+
+def test_a_commit_after_a_wrapped_loop_covers_every_record(world):
+    with blocking.Consumer(world.bootstrap, group="g") as consumer:
+        consumer.subscribe("t")
+        for count, _record in enumerate(consumer):
+            with suppress(ConnectionError):
+                if count == 3:
+                    break
+        consumer.commit()
+    assert world.offsets() == {0: 4}

@@ -17,8 +17,7 @@ def breaks(items):
 
 def returns(items):
     for item in items:
-        with nullcontext():
-            return item + 1
+        return item + 1
     return None
 
 
@@ -96,13 +95,119 @@ def abandons_a_generator(items):
     next(relay())
 
 
+def breaks_in_a_handler_before_finally(items):
+    for item in items:
+        try:
+            {}[item]
+        except LookupError:
+            break
+        finally:
+            str(item)
+
+
+def breaks_in_a_handler_within_with(items):
+    for item in items:
+        with nullcontext():
+            try:
+                {}[item]
+            except LookupError:
+                break
+
+
+def breaks_in_a_nested_handler(items):
+    for item in items:
+        try:
+            {}[item]
+        except LookupError:
+            try:
+                item / 0
+            except ZeroDivisionError:
+                pass
+            finally:
+                str(item)
+            break
+
+
+def breaks_after_a_group_of_exceptions(items):
+    for item in items:
+        has_failed = False
+        try:
+            {}[item]
+        except* LookupError:
+            has_failed = True
+        if has_failed:
+            break
+
+
+def breaks_after_suppressing(items):
+    for item in items:
+        with suppress(LookupError):
+            {}[item]
+            continue
+        break
+
+
+def gives_up_above_the_handler(items):
+    for item in items:
+        for attempt in range(3):
+            if attempt == 2:
+                return
+            with suppress(LookupError):
+                {}[item]
+        break
+
+
+def breaks_between_other_handlers(items):
+    for _attempt in range(2):
+        with suppress(ZeroDivisionError):
+            1 / 0  # noqa: B018
+        with nullcontext():
+            for item in items:
+                if [each for each in range(item + 1) if each]:
+                    break
+        with suppress(ZeroDivisionError):
+            1 / 0  # noqa: B018
+
+
+def breaks_within_a_handler(items):
+    try:
+        raise OSError
+    except OSError:
+        for _item in items:
+            break
+
+
+def breaks_after_finally(items):
+    for item in items:
+        try:
+            str(item)
+        finally:
+            str(item)
+        break
+
+
+def breaks_with_a_counter_after_a_failed_attempt(items):
+    for attempt in range(2):
+        try:
+            1 / attempt
+            for _count, _item in enumerate(items):
+                break
+        except ZeroDivisionError:
+            continue
+
+
 PROGRAMS = {
-    Outcome.PROCESSED: (breaks, returns, breaks_with_a_counter, breaks_after_recovering),
-    Outcome.FAILED: (raises, raises_through_finally, raises_in_a_call),
-    Outcome.UNKNOWN: (
-        *(breaks_in_a_handler, returns_in_a_handler, raises_with_a_counter),
-        *(takes_some, searches, abandons_a_generator),
+    Outcome.PROCESSED: (
+        *(breaks, returns, breaks_with_a_counter, breaks_between_other_handlers, breaks_within_a_handler),
+        *(breaks_after_finally, breaks_with_a_counter_after_a_failed_attempt),
     ),
+    Outcome.FAILED: (raises, raises_through_finally, raises_in_a_call),
+    Outcome.DOUBTFUL: (
+        *(breaks_in_a_handler, returns_in_a_handler, breaks_after_recovering, breaks_after_suppressing),
+        *(breaks_in_a_handler_before_finally, breaks_in_a_handler_within_with, breaks_in_a_nested_handler),
+        *(breaks_after_a_group_of_exceptions, gives_up_above_the_handler),
+    ),
+    Outcome.UNKNOWN: (raises_with_a_counter, takes_some, searches, abandons_a_generator),
 }
 
 
@@ -118,6 +223,21 @@ async def breaks_after_waiting(items):
     async for _item in items:
         await asyncio.sleep(0)
         break
+
+
+async def breaks_after_awaiting_in_a_handler(items):
+    async for item in items:
+        try:
+            {}[item]
+        except LookupError:
+            async for _nothing in no_items():
+                await asyncio.sleep(0)
+            break
+
+
+async def no_items():
+    for item in ():
+        yield item
 
 
 async def is_cancelled_in_a_coroutine(items):
@@ -141,6 +261,7 @@ async def is_cancelled_while_reading(items):
     ("program", "outcome"),
     [
         (breaks_after_waiting, Outcome.PROCESSED),
+        (breaks_after_awaiting_in_a_handler, Outcome.DOUBTFUL),
         (is_cancelled_in_a_coroutine, Outcome.FAILED),
         (is_cancelled_at_a_future, Outcome.FAILED),
         (is_cancelled_while_reading, Outcome.UNKNOWN),
