@@ -76,6 +76,7 @@ kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers thro
 
 kafka-migration: setup ## Groups that have read half a topic in Kafka continue on Streamkeep (RECORDS)
 	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),60000)
+	REAL_KAFKA=1 $(BIN)/pytest -q tests/integration/mirror/test_moving_from_kafka.py
 
 # ONLY is any of sarama, kafkajs, franz-go-groups, franz-go-txn, spark, mirrormaker, apicurio, kafka-streams and flink.
 kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, and Go and Node clients (ONLY)

@@ -7,6 +7,7 @@ are called, which keeps importing `Admin` fast.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import aclosing
 from typing import TYPE_CHECKING
 
 from streamkeep.admin.admin import Admin as ClusterAdmin
@@ -71,11 +72,13 @@ class Admin(ClusterAdmin):
         Raises MirrorOperationError if mirroring lags or a consumer group is still active on the source
         cluster. An interrupted call can be repeated. `progress` is called with a message for each step.
         """
-        from streamkeep.mirror.link import open_source
-        from streamkeep.mirror.operations.switchover import switchover, switchover_from_kafka
+        from streamkeep.mirror.link import open_kafka
+        from streamkeep.mirror.operations.switchover import switchover
 
         if link.source.is_kafka:
-            async with open_source(link) as kafka:
+            async with aclosing(open_kafka(link)) as kafka:
+                from streamkeep.mirror.operations.from_kafka import switchover_from_kafka
+
                 return await switchover_from_kafka(
                     link, kafka, self._client, topics=topics, dry_run=dry_run, progress=progress
                 )
@@ -161,10 +164,16 @@ class Admin(ClusterAdmin):
         """Run a disaster recovery drill for a running mirror link, and return the findings.
 
         The drill compares this cluster's mirror topics (default: all) with their sources. Unless `dry_run` is
-        set, it also rehearses a failover and a failback with a scratch topic.
+        set, it also rehearses a failover and a failback with a scratch topic. Kafka is only compared.
         """
+        from streamkeep.mirror.link import open_kafka
         from streamkeep.mirror.operations.drill import drill
 
+        if link.source.is_kafka:
+            async with aclosing(open_kafka(link)) as kafka:
+                from streamkeep.mirror.operations.from_kafka import drill_from_kafka
+
+                return await drill_from_kafka(link, kafka, self._client, topics=topics, progress=progress)
         async with self._source_of(link) as source:
             return await drill(link, source, self._client, topics=topics, dry_run=dry_run, progress=progress)
 

@@ -36,12 +36,15 @@ them.
 
 KAFKA_SCHEME: Final = "kafka://"
 
+SOURCE_CODEC: Final = "source"
+"""The value of `compression` with which copied batches get the codec that they have in the source."""
+
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_-]{0,99}")
 _TOPIC_PATTERN = re.compile(r"[a-zA-Z0-9._*-]{1,249}")
 _MAX_PATTERNS = 1_000
 _PATTERN_LISTS = ("topics", "exclude_topics", "groups", "exclude_groups")
 _KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls", "compression")
-_CODECS = tuple(each.name.lower() for each in Codec)
+_CODECS = (SOURCE_CODEC, *(each.name.lower() for each in Codec))
 _SECURITY_KEYS = ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)
 
 
@@ -107,7 +110,7 @@ class LinkConfig:
     groups: tuple[str, ...] = ("*",)
     exclude_groups: tuple[str, ...] = ()
     acls: bool = False
-    compression: str = "none"
+    compression: str = SOURCE_CODEC
 
     def __post_init__(self) -> None:
         check_link_name(self.name)
@@ -123,7 +126,7 @@ class LinkConfig:
             raise LinkFileError("`acls` cannot be copied from Kafka: add them with `streamctl acl add`")
         if self.compression not in _CODECS:
             raise LinkFileError(f"`compression` must be one of {', '.join(_CODECS)}")
-        if self.compression != "none" and not self.source.is_kafka:
+        if self.compression not in (SOURCE_CODEC, "none") and not self.source.is_kafka:
             raise LinkFileError(
                 "`compression` applies only to Kafka sources: batches from a Streamkeep source keep their "
                 "compression, so remove the setting"

@@ -82,6 +82,7 @@ class Leader:
         self._growing: set[bytes] = set()
         self._errors: dict[str, str] = {}
         self._active_groups: list[str] = []
+        self._unread_groups: dict[str, str] = {}
         self._has_point = AutoResetEvent()
         self._has_stored = AutoResetEvent()
 
@@ -131,6 +132,7 @@ class Leader:
             topics, deleted_below = [source for source, _ in self._copying()], self._deleted_below
             async with self._job("take a restore point"):
                 point = await self._source.take_point(topics) if topics else None
+                self._unread_groups = {} if point is None else dict(point.unread_groups)
             async with self._job("describe the source"):
                 await self._follow_topics()
                 # Discard a restore point that lacks a new topic or partition, which a transaction in the
@@ -230,10 +232,11 @@ class Leader:
         }
 
     def _status(self, progress: Mapping[TopicPartition, Progress]) -> StoredStatus:
+        unread = {f"read the offsets of group {name}": why for name, why in self._unread_groups.items()}
         status = StoredStatus(
             time_ms=self._clock.now_ms(),
             source=str(self._config.source),
-            errors=[f"cannot {what}: {why}" for what, why in self._errors.items()][:MAX_LISTED],
+            errors=[f"cannot {what}: {why}" for what, why in (self._errors | unread).items()][:MAX_LISTED],
             active_groups=self._active_groups[:MAX_LISTED],
         )
         if self._plans is None:  # The source has not answered this leader yet.

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from functools import partial
+from typing import TYPE_CHECKING
 
 from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset
@@ -30,6 +31,9 @@ from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import AuthorizationFailedError, ClusterMismatchError, StreamkeepError
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_together, run_watched
 from streamkeep_proto.v1.groups_pb2 import JoinGroup, Subscription
+
+if TYPE_CHECKING:
+    from streamkeep.mirror.kafka.source import KafkaSource
 
 REQUEST_TIMEOUT_MS = 5_000
 """The request timeout of a link's clients. A link retries forever, so a short timeout only makes it report
@@ -59,7 +63,7 @@ async def open_source(config: LinkConfig, client: Client | None = None) -> Async
     async with AsyncExitStack() as stack:
         source: Source
         if config.source.is_kafka:
-            source = _open_kafka(config)
+            source = open_kafka(config)
         else:
             if client is None:
                 client = config.source.client(request_timeout_ms=REQUEST_TIMEOUT_MS)
@@ -69,7 +73,8 @@ async def open_source(config: LinkConfig, client: Client | None = None) -> Async
         yield source
 
 
-def _open_kafka(config: LinkConfig) -> Source:
+def open_kafka(config: LinkConfig) -> KafkaSource:
+    """Open a link's Kafka source, which must be closed. Raises LinkFileError without the extra `kafka`."""
     try:
         from streamkeep.mirror.kafka.source import KafkaSource
         from streamkeep_common.seams.real.clock import RealClock

@@ -94,7 +94,7 @@ def _state_of_mirror(config: LinkConfig, source: SourceTopic | None, topic: Topi
         return State.SOURCE_GONE, "the source topic was deleted, or ACLs hide it from the link"
     if source.topic_id != topic.mirror.peer_topic_id:
         return State.SOURCE_GONE, "the source topic was deleted and created again"
-    return State.COPYING, ""
+    return (State.STOPPED, source.problem) if source.problem else (State.COPYING, "")
 
 
 def _state_without_mirror(
@@ -105,7 +105,7 @@ def _state_without_mirror(
     if source.mirror_of == destination_id:
         return State.CONFLICT, "the source topic is itself a mirror of the destination cluster"
     if topic is None:
-        return State.CREATING, ""
+        return (State.MISSING, source.problem) if source.problem else (State.CREATING, "")
     if source.origin_id == (topic.mirror.origin_id or topic.topic_id):
         return State.CONFLICT, "the destination has the original topic; a failback makes it a mirror"
     return State.CONFLICT, "the destination has an unrelated topic of this name"

@@ -41,11 +41,32 @@ class RestorePoint(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class UnreadGroupsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TIME_MS_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     GROUPS_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     HIDDEN_GROUPS_FIELD_NUMBER: _builtins.int
+    UNREAD_GROUPS_FIELD_NUMBER: _builtins.int
     time_ms: _builtins.int
     """When the end offsets were read, by the broker's clock, in ms since 1970-01-01 UTC."""
     cluster_id: _builtins.str
@@ -60,6 +81,10 @@ class RestorePoint(_message.Message):
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___GroupPoint]:
         """The groups that have an offset in one of the topics, sorted by name."""
 
+    @_builtins.property
+    def unread_groups(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """For a Kafka source: the groups that are left out because their offsets could not be read, each with the reason."""
+
     def __init__(
         self,
         *,
@@ -68,10 +93,11 @@ class RestorePoint(_message.Message):
         groups: _abc.Iterable[Global___GroupPoint] | None = ...,
         cluster_id: _builtins.str = ...,
         hidden_groups: _builtins.int = ...,
+        unread_groups: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "groups", b"groups", "hidden_groups", b"hidden_groups", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "groups", b"groups", "hidden_groups", b"hidden_groups", "time_ms", b"time_ms", "topics", b"topics", "unread_groups", b"unread_groups"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,17 +1,14 @@
 """Links from Kafka. Streamkeep's Kafka listener stands in for it, unlike in the trial kafka-migration."""
 
-import asyncio
-from contextlib import asynccontextmanager
-
 import pytest
 
 from streamkeep import Admin, Consumer, Producer
 from streamkeep.mirror import Endpoint, LinkConfig, LinkFileError
 from streamkeep.mirror.kafka import reading
 from streamkeep.mirror.kafka.source import KafkaSource
-from streamkeep.mirror.link import open_source, run_link
+from streamkeep.mirror.link import open_source
 from streamkeep.testing import Cluster
-from streamkeep_common.tasks import cancel_and_wait
+from tests.support.mirrors import running
 from tests.support.waiting import eventually
 
 
@@ -25,16 +22,6 @@ def config_of(clusters, topic, *, properties=None, **settings):
     source = Endpoint(f"kafka://{clusters[0].kafka_bootstrap}", kafka=properties or {})
     destination = Endpoint(clusters[1].bootstrap)
     return LinkConfig(name=topic, source=source, destination=destination, topics=(topic,), **settings)
-
-
-@asynccontextmanager
-async def running(config):
-    task = asyncio.create_task(run_link(config))
-    try:
-        yield task
-    finally:
-        (outcome,) = await cancel_and_wait(task)
-    assert isinstance(outcome, asyncio.CancelledError), outcome
 
 
 async def contents(cluster, topic):

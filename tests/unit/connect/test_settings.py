@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
-from streamctl.errors import CommandError
 
 from streamctl.commands.connect.definitions import load
+from streamctl.errors import CommandError
 from streamkeep.connect import Context, Record, Refused, Rejected, Secret, Sink
 from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings import plugins

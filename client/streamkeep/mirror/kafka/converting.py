@@ -57,7 +57,7 @@ class KafkaRecord(NamedTuple):
 
     @property
     def append_time_ms(self) -> int | None:
-        """The time at which Kafka appended the record, if that is its timestamp. A batch has one such time."""
+        """When Kafka appended the record, if that is its timestamp. A batch has only one such time."""
         return self.timestamp_ms if self.has_append_time and self.timestamp_ms != NO_TIMESTAMP else None
 
     @property

@@ -42,7 +42,9 @@ class Differences:
         if not self._is_compacted:
             self._first = self._first or difference
         elif record.key is not None and record.value is not None:
-            self._unmatched[record.key] = difference + ("" if copy is None else ", whose key Kafka has deleted")
+            self._unmatched[record.key] = difference + (
+                "" if copy is None else ", whose key Kafka has deleted"
+            )
 
     def supersede(self, key: bytes | None) -> None:
         """Note that a later record has this key."""

@@ -33,7 +33,13 @@ from streamkeep.mirror.kafka.requests import KafkaRequests
 from streamkeep.mirror.source import SourcePartition
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import InvalidBatchError, StreamkeepError, UnknownServerError, UnknownTopicError, UnsupportedFeatureError
+from streamkeep_common.errors import (
+    InvalidBatchError,
+    StreamkeepError,
+    UnknownServerError,
+    UnknownTopicError,
+    UnsupportedFeatureError,
+)
 from streamkeep_common.limits import MIB
 from streamkeep_common.records import Codec
 from streamkeep_common.seams.clock import Clock
@@ -278,7 +284,11 @@ class _Consumer:
 
 def new_consumer(config: LinkConfig) -> kafka.Consumer:
     """Return a consumer of the link's source. Raises LinkFileError if its properties are invalid."""
-    defaults = {"group.id": STATE_PREFIX + config.name, "fetch.queue.backoff.ms": 10, "fetch.wait.max.ms": 100}
+    defaults = {
+        "group.id": STATE_PREFIX + config.name,
+        "fetch.queue.backoff.ms": 10,
+        "fetch.wait.max.ms": 100,
+    }
     try:
         return kafka.Consumer(defaults | client_properties(config.source) | FIXED_PROPERTIES)
     except KafkaException as error:
@@ -291,10 +301,14 @@ def record_of(message: Any) -> KafkaRecord:
         headers = message.headers() or ()
     except (UnicodeDecodeError, SystemError):
         problem = "the name of one of its headers is not UTF-8"
-        raise InvalidBatchError(f"the record at offset {message.offset()} cannot be copied: {problem}") from None
+        raise InvalidBatchError(
+            f"the record at offset {message.offset()} cannot be copied: {problem}"
+        ) from None
     kind, timestamp_ms = message.timestamp()
     has_append_time = kind == kafka.TIMESTAMP_LOG_APPEND_TIME
-    return KafkaRecord(message.offset(), message.key(), message.value(), timestamp_ms, headers, has_append_time)
+    return KafkaRecord(
+        message.offset(), message.key(), message.value(), timestamp_ms, headers, has_append_time
+    )
 
 
 def _add(fetched: _Fetched, message: kafka.Message) -> int:

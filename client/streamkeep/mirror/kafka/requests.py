@@ -112,7 +112,12 @@ class KafkaRequests:
             )
             topics = [FetchRequest.FetchTopic(topic=partition.topic, partitions=[wanted])]
             request = FetchRequest(
-                max_wait_ms=0, min_bytes=0, max_bytes=SAMPLE_BYTES, topics=topics, min_version=4, max_version=12
+                max_wait_ms=0,
+                min_bytes=0,
+                max_bytes=SAMPLE_BYTES,
+                topics=topics,
+                min_version=4,
+                max_version=12,
             )
             response = self._call(leaders.get(partition.partition, -1), request)
             _check(response.error_code)
@@ -122,9 +127,13 @@ class KafkaRequests:
     def _by_coordinator(self, groups: Sequence[str], unread: dict[str, str]) -> dict[int, list[str]]:
         unknown = [each for each in groups if each not in self._coordinators]
         for part in self._parts(unknown, FindCoordinatorRequest, batched_from=4):
-            response = self._call(None, FindCoordinatorRequest(key=part[0], key_type=0, coordinator_keys=part))
+            response = self._call(
+                None, FindCoordinatorRequest(key=part[0], key_type=0, coordinator_keys=part)
+            )
             is_batched = response.API_VERSION >= 4
-            answers = {each.key: each for each in response.coordinators} if is_batched else {part[0]: response}
+            answers = (
+                {each.key: each for each in response.coordinators} if is_batched else {part[0]: response}
+            )
             for group, answer in answers.items():
                 if answer.error_code:
                     unread[group] = _reason(answer.error_code)
@@ -157,7 +166,7 @@ class KafkaRequests:
 
     def _parts(self, groups: Sequence[str], api: type, *, batched_from: int) -> Iterator[Sequence[str]]:
         """Split the groups into as many as one request can name."""
-        size = GROUPS_PER_REQUEST if self._client.api_version(api) >= batched_from else 1
+        size = GROUPS_PER_REQUEST if self._client.api_version(api, batched_from) == batched_from else 1
         return (groups[start : start + size] for start in range(0, len(groups), size))
 
     def _metadata(self, topics: Sequence[str]) -> Any:

@@ -63,7 +63,11 @@ def _tls_context(properties: Mapping[str, str]) -> ssl.SSLContext:
         trusted["capath" if Path(location).is_dir() else "cafile"] = location
     context = ssl.create_default_context(**trusted)
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # OpenSSL's default, which librdkafka uses.
-    verifies = properties.get("enable.ssl.certificate.verification", "true").lower() not in ("false", "f", "0")
+    verifies = properties.get("enable.ssl.certificate.verification", "true").lower() not in (
+        "false",
+        "f",
+        "0",
+    )
     context.check_hostname = verifies and properties.get("ssl.endpoint.identification.algorithm") != "none"
     context.verify_mode = ssl.CERT_REQUIRED if verifies else ssl.CERT_NONE
     if crl := properties.get("ssl.crl.location"):
@@ -97,18 +101,20 @@ class _OidcTokens(AbstractTokenProvider):  # type: ignore[misc]  # kafka-python 
         client = options.get("client.id") or options.get("client.credentials.client.id", "")
         secret = options.get("client.secret") or options.get("client.credentials.client.secret", "")
         form = {"grant_type": "client_credentials", "scope": options.get("scope", "")}
-        try:
-            request = urllib.request.Request(
-                options["token.endpoint.url"],
-                urlencode({name: value for name, value in form.items() if value}).encode(),
+        if not (url := options.get("token.endpoint.url", "")).startswith(("https://", "http://")):
+            raise AuthenticationFailedError(
+                "sasl.oauthbearer.token.endpoint.url must be an HTTP or HTTPS URL"
             )
+        try:
+            body = urlencode({name: value for name, value in form.items() if value}).encode()
+            request = urllib.request.Request(url, body)  # noqa: S310 - the scheme is checked above
             request.add_unredirected_header(
                 "Authorization", f"Basic {b64encode(f'{client}:{secret}'.encode()).decode()}"
             )
             trusted = ssl.create_default_context(
                 cafile=options.get("https.ca.location"), cadata=options.get("https.ca.pem")
             )
-            with urllib.request.urlopen(request, timeout=_TOKEN_TIMEOUT_S, context=trusted) as response:
+            with urllib.request.urlopen(request, timeout=_TOKEN_TIMEOUT_S, context=trusted) as response:  # noqa: S310
                 return str(json.loads(response.read(MIB))["access_token"])
         except (OSError, ValueError, LookupError) as error:
             raise AuthenticationFailedError(f"cannot get an OIDC token for Kafka: {error!r}") from None

@@ -8,12 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from streamkeep.client import Client
-from streamkeep.mirror.kafka.comparing import Comparer
-from streamkeep.mirror.kafka.requests import GroupOffsets, KafkaGroup, KafkaRequests
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.kafka.admin import KafkaAdmin
+from streamkeep.mirror.kafka.comparing import Comparer
 from streamkeep.mirror.kafka.converting import EPOCH, settings_of
 from streamkeep.mirror.kafka.reading import KafkaReaders
+from streamkeep.mirror.kafka.requests import GroupOffsets, KafkaGroup, KafkaRequests
 from streamkeep.mirror.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
@@ -106,20 +106,13 @@ class KafkaSource:
         found = await self._groups()
         return [each for each in groups if each in found and found[each].is_active]
 
-    async def group_warnings(self) -> list[str]:
-        """Return a warning for each reason why the link may not have every group's position."""
-        warnings = []
-        if shared := [name for name, each in (await self._groups()).items() if each.is_share_group]:
-            warnings.append(
-                f"the positions of Kafka's share groups are not copied, and nothing checks that they have "
-                f"stopped: {listed(shared)}"
-            )
-        if not await self._admin.sees_all_groups():
-            warnings.append(
-                "groups that the link may not describe are neither copied nor checked, because Kafka lists "
-                "them only to a principal with Describe on the cluster"
-            )
-        return warnings
+    async def share_groups(self) -> list[str]:
+        """Return the share groups that the link selects. Their positions cannot be copied."""
+        return [name for name, each in (await self._groups()).items() if each.is_share_group]
+
+    async def sees_all_groups(self) -> bool:
+        """Return whether Kafka lists every group, rather than only those that the link may describe."""
+        return await self._admin.sees_all_groups()
 
     def comparer(self, destination: Client) -> Comparer:
         """Return an object that compares this cluster's partitions with their mirrors."""
@@ -158,7 +151,10 @@ class KafkaSource:
         return self._readers.open(partition, offset, wake)
 
     async def log_start(self, partition: SourcePartition) -> int:
-        return (await self._admin.log_starts([partition.topic_partition]))[partition.topic_partition]
+        return await self.log_start_of(partition.topic_partition)
+
+    async def log_start_of(self, partition: TopicPartition) -> int:
+        return (await self._admin.log_starts([partition]))[partition]
 
     async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:  # noqa: ARG002
         """Return `epoch` and an unreachably high end offset. A Kafka partition is treated as having a single

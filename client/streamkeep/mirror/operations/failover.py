@@ -33,6 +33,7 @@ from streamkeep.mirror.operations.plans import (
     change_to,
     listed,
 )
+from streamkeep.mirror.operations.retention import failover_warnings
 from streamkeep.mirror.operations.steps import (
     Progress,
     apply,
@@ -88,6 +89,7 @@ async def failover(
         if mirrors:
             state = await _read_state(destination, link, is_final=False)
             report.warnings += plans.uncopied_warnings(state, mirrors, is_whole_link=not topics)
+            report.warnings += await failover_warnings(destination, mirrors, state)
             promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
             await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
         return report

@@ -5,7 +5,7 @@ writes and waiting for mirrors to catch up.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, Self, TypeVar
 
@@ -247,8 +247,15 @@ class StoredPoints:
         topics. Each mirror must show this with a new restore point (a consistent snapshot of the source's
         offsets).
         """
+        await self.wait_for_ends(
+            await offsets_of(source, partitions_in(topics), "latest"), mirrors, timeout_s
+        )
+
+    async def wait_for_ends(
+        self, ends: Mapping[TopicPartition, int], mirrors: Sequence[TopicInfo], timeout_s: float
+    ) -> None:
+        """Wait until each of `mirrors` has a new restore point that has reached `ends`."""
         await self.read()
-        ends = await offsets_of(source, partitions_in(topics), "latest")
         before = {each.name: self.state.point_of(each) for each in mirrors}
 
         def is_behind(mirror: TopicInfo) -> bool:

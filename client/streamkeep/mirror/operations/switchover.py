@@ -13,7 +13,7 @@ other cluster's topics. The racing command expects the old version, and so it fa
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from streamkeep.client import Client
@@ -36,7 +36,6 @@ from streamkeep.mirror.operations.steps import (
     silently,
     with_retries,
 )
-from streamkeep.mirror.source import Source
 from streamkeep.mirror.state import LinkState
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
@@ -46,10 +45,6 @@ MAX_LAG_S: Final = 10.0
 CATCH_UP_S: Final = 30.0
 """How long the link may take to copy the last records after the source's topics have stopped accepting
 writes.
-"""
-KAFKA_QUIET_S: Final = 10.0
-"""How long a Kafka source must stay unchanged before a switchover, since Kafka's topics cannot be closed to
-writers.
 """
 
 
@@ -128,7 +123,7 @@ class _Move:
 
     async def run(self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], *, dry_run: bool) -> None:
         if not dry_run:
-            mirrors = await _resume_copying(self._destination, mirrors)
+            mirrors = await resume_copying(self._destination, mirrors)
         async with StoredPoints(self._destination, self._config.name) as stored:
             if any(each.mirror.state == TOPIC_WRITABLE for each in old):
                 await self._check_ready(old, mirrors, stored)
@@ -184,12 +179,10 @@ class _Move:
         await self._check_groups(mirrors, stored.state)
 
     async def _check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:
-        _check_inactive(
-            await groups_with_members(self._source, plans.groups_of(map(state.point_of, mirrors)))
-        )
+        check_inactive(await groups_with_members(self._source, plans.groups_of(map(state.point_of, mirrors))))
 
 
-async def _resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
+async def resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
     """Resume copying into the topics that an interrupted switchover left in the state `promoting`, by setting
     their state back to `mirror`. Returns the current descriptions of all `mirrors`.
     """
@@ -198,7 +191,7 @@ async def _resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> 
     return resumed + [each for each in mirrors if each not in promoting]
 
 
-def _check_inactive(active: Collection[str]) -> None:
+def check_inactive(active: Collection[str]) -> None:
     if active:
         raise MirrorOperationError(
             f"these groups still have members in the source cluster: {listed(active)}",
@@ -230,99 +223,3 @@ async def cancel_switchover(
         thawed = await apply(source, frozen, [change_to(TOPIC_WRITABLE, each) for each in frozen])
         await offsets_of(source, plans.partitions_in(thawed), "latest")
     return report
-
-
-async def switchover_from_kafka(
-    config: LinkConfig,
-    source: Source,
-    destination: Client,
-    *,
-    topics: Collection[str] = (),
-    dry_run: bool = False,
-    progress: Progress = silently,
-) -> Report:
-    """Make the mirrors (default: all) of a Kafka cluster's topics writable. There is no way back.
-
-    Kafka cannot be made read-only, so stop its producers and consumers first. Raises MirrorOperationError if
-    a group has members, or if an end offset or a committed offset changes within 10 s.
-    """
-    mirrors, report = await _plan_from_kafka(config, source, destination, topics)
-    if not mirrors:
-        return report
-    promotion = Promotion(destination, config.name, report, keep_all=True)
-    progress(f"checking that the Kafka topics stay unchanged for {KAFKA_QUIET_S:g} s")
-    first = await _kafka_positions(config, source, mirrors)
-    await destination.clock.sleep(KAFKA_QUIET_S)
-    if dry_run:
-        plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
-        await promotion.plan(mirrors)
-        return report
-    mirrors = await _resume_copying(destination, mirrors)
-    plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
-    state = await _wait_for_positions(config, destination, mirrors, first)
-    progress("making the destination's topics writable")
-    promoting = await promotion.stop_copying(list((await namesakes(destination, mirrors)).values()))
-    changes = await promotion.prepare(promoting, state, TOPIC_WRITABLE)
-    try:
-        plans.check_unchanged(first, await _kafka_positions(config, source, mirrors))
-    except MirrorOperationError:
-        await _resume_copying(destination, promoting)
-        raise
-    await promotion.finish(promoting, changes)
-    return report
-
-
-async def _plan_from_kafka(
-    config: LinkConfig, source: Source, destination: Client, topics: Collection[str]
-) -> tuple[list[TopicInfo], Report]:
-    """Return the mirrors that a switchover from Kafka must make writable, and the switchover's report.
-
-    An empty `topics` selects all topics. In that case, a Kafka topic without a mirror raises
-    MirrorOperationError.
-    """
-    selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
-    mirrors, report = plans.plan_failover(selected)
-    plans.check_not_cut(mirrors)
-    if mirrors and not topics:
-        uncopied = (await source.describe()).topics.keys() - {each.name for each in selected}
-        if uncopied:
-            raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
-    return mirrors, report
-
-
-async def _wait_for_positions(
-    config: LinkConfig,
-    destination: Client,
-    mirrors: Sequence[TopicInfo],
-    wanted: Mapping[str, plans.Positions],
-) -> LinkState:
-    """Wait until mirroring has reached exactly the offsets in `wanted`, and return the saved mirroring
-    state."""
-
-    def is_behind(mirror: TopicInfo) -> bool:
-        point = stored.state.point_of(mirror)
-        return point is None or plans.positions_of(point.point, config)[mirror.name] != wanted[mirror.name]
-
-    async with StoredPoints(destination, config.name) as stored:
-        await stored.wait(mirrors, is_behind, CATCH_UP_S)
-    return stored.state
-
-
-async def _kafka_positions(
-    config: LinkConfig, source: Source, mirrors: Sequence[TopicInfo]
-) -> dict[str, plans.Positions]:
-    """Return the end offsets and group offsets of the mirrors' Kafka topics. Raises if a group has
-    members."""
-    described, names = (await source.describe()).topics, {each.name for each in mirrors}
-    if gone := names - described.keys():
-        raise MirrorOperationError(
-            f"Kafka no longer has {listed(gone)}",
-            advice="Use --topic to select only topics that still exist, or use a failover.",
-        )
-    for mirror in mirrors:
-        if described[mirror.name].topic_id != mirror.mirror.peer_topic_id:
-            raise plans.other_topic_error(mirror.name)
-    point = await source.take_point([described[each] for each in sorted(names)])
-    if groups := [each.group for each in point.groups if config.selects_group(each.group)]:
-        _check_inactive(await source.active_groups(groups))
-    return plans.positions_of(point, config)

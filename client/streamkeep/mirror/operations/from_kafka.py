@@ -1,0 +1,305 @@
+"""The switchover and the drill of a link whose source is Kafka. Neither changes anything in Kafka."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing
+from typing import Final
+
+from streamkeep.client import Client
+from streamkeep.mirror.catalog import topics_of_link
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.kafka.source import KafkaSource
+from streamkeep.mirror.operations import comparison, plans
+from streamkeep.mirror.operations.drill import DrillReport
+from streamkeep.mirror.operations.failover import Promotion
+from streamkeep.mirror.operations.plans import MirrorOperationError, Report, listed
+from streamkeep.mirror.operations.retention import is_compacted, retention_losses
+from streamkeep.mirror.operations.steps import (
+    LINK_ADVICE,
+    Progress,
+    StoredPoints,
+    namesakes,
+    offsets_of,
+    silently,
+)
+from streamkeep.mirror.operations.switchover import CATCH_UP_S, MAX_LAG_S, check_inactive, resume_copying
+from streamkeep.mirror.planning import setting_changes
+from streamkeep.mirror.points import partitions_of
+from streamkeep.mirror.source import SourceTopic
+from streamkeep.mirror.state import LinkState
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_WRITABLE
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
+
+QUIET_S: Final = 10.0
+"""How long Kafka must stay unchanged before a switchover, since its topics cannot be closed to writers."""
+
+_COPY_AGAIN: Final = "Delete those mirror topics, so that the link copies them again."
+_RAISE_RETENTION: Final = (
+    "Retention would delete records that Kafka still has. Raise that limit in Kafka, from where the link "
+    "copies it, and lower it here after the switchover if you wish."
+)
+
+
+async def switchover_from_kafka(
+    config: LinkConfig,
+    source: KafkaSource,
+    destination: Client,
+    *,
+    topics: Collection[str] = (),
+    dry_run: bool = False,
+    progress: Progress = silently,
+) -> Report:
+    """Make the mirrors (default: all) of a Kafka cluster's topics writable. There is no way back.
+
+    Kafka cannot be made read-only, so stop its producers and consumers first. Raises MirrorOperationError if
+    a group has members or cannot be read, if an end offset or a committed offset changes within 10 s, if a
+    compacted topic differs from its mirror, or if retention would delete records that Kafka has.
+    """
+    mirrors, report = await _plan(config, source, destination, topics)
+    if not mirrors:
+        return report
+    promotion = Promotion(destination, config.name, report, keep_all=True)
+    progress(f"checking that the Kafka topics stay unchanged for {QUIET_S:g} s")
+    point = await _final_point(source, mirrors)
+    quiet_until_s, first = destination.clock.monotonic() + QUIET_S, plans.positions_of(point, config)
+    report.warnings += await _group_warnings(source)
+
+    async def check_unchanged() -> None:
+        plans.check_unchanged(first, plans.positions_of(await _final_point(source, mirrors), config))
+
+    if not dry_run:
+        mirrors = await resume_copying(destination, mirrors)
+    state = await _wait_for_positions(config, destination, mirrors, first, check_unchanged)
+    mirrors = list((await namesakes(destination, mirrors)).values())
+    report.warnings += await _check_complete(config, source, destination, mirrors, point)
+    await destination.clock.sleep(max(0, quiet_until_s - destination.clock.monotonic()))
+    await check_unchanged()
+    if dry_run:
+        await promotion.plan(mirrors)
+        return report
+    progress("making the destination's topics writable")
+    promoting = await promotion.stop_copying(mirrors)
+    changes = await promotion.prepare(promoting, state, TOPIC_WRITABLE)
+    try:
+        await check_unchanged()
+    except MirrorOperationError:
+        await resume_copying(destination, promoting)
+        raise
+    await promotion.finish(promoting, changes)
+    return report
+
+
+async def _plan(
+    config: LinkConfig, source: KafkaSource, destination: Client, topics: Collection[str]
+) -> tuple[list[TopicInfo], Report]:
+    """Return the mirrors that the switchover must make writable, and its report.
+
+    An empty `topics` selects all topics. In that case, a Kafka topic without a mirror raises
+    MirrorOperationError.
+    """
+    selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
+    mirrors, report = plans.plan_failover(selected)
+    plans.check_not_cut(mirrors)
+    if mirrors and not topics:
+        described = (await source.describe()).topics
+        if uncopied := described.keys() - {each.name for each in selected}:
+            _check_readable([described[each] for each in uncopied])
+            raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
+    return mirrors, report
+
+
+def _check_readable(topics: Collection[SourceTopic]) -> None:
+    if unread := [f"{each.name} ({each.problem})" for each in topics if each.problem]:
+        raise MirrorOperationError(
+            f"these topics cannot be read: {listed(unread)}",
+            advice="Repair that in Kafka, or exclude them in the link file.",
+        )
+
+
+def _unread_groups(point: RestorePoint) -> str:
+    unread = [f"{group} ({why})" for group, why in point.unread_groups.items()]
+    return f"the offsets of these groups cannot be read: {listed(unread)}" if unread else ""
+
+
+async def _group_warnings(source: KafkaSource) -> list[str]:
+    """Return a warning for each reason why the link may not have every group's position."""
+    warnings = []
+    if shared := await source.share_groups():
+        warnings.append(
+            f"the positions of Kafka's share groups are not copied, and nothing checks that they have "
+            f"stopped: {listed(shared)}"
+        )
+    if not await source.sees_all_groups():
+        warnings.append(
+            "groups that the link may not describe are neither copied nor checked, because Kafka lists "
+            "them only to a principal with Describe on the cluster"
+        )
+    return warnings
+
+
+async def _final_point(source: KafkaSource, mirrors: Sequence[TopicInfo]) -> RestorePoint:
+    """Return the end offsets and group offsets of the mirrors' Kafka topics. Raises MirrorOperationError if
+    any of them is unknown, or if a group has members.
+    """
+    described, names = (await source.describe()).topics, {each.name for each in mirrors}
+    if gone := names - described.keys():
+        raise MirrorOperationError(
+            f"Kafka no longer has {listed(gone)}",
+            advice="Use --topic to select only topics that still exist, or use a failover.",
+        )
+    for mirror in mirrors:
+        if described[mirror.name].topic_id != mirror.mirror.peer_topic_id:
+            raise plans.other_topic_error(mirror.name)
+    _check_readable([described[each] for each in names])
+    point = await source.take_point([described[each] for each in sorted(names)])
+    if unread := _unread_groups(point):
+        raise MirrorOperationError(unread, advice="Repair that in Kafka, or list them in `exclude_groups`.")
+    if groups := [each.group for each in point.groups]:
+        check_inactive(await source.active_groups(groups))
+    return point
+
+
+async def _wait_for_positions(
+    config: LinkConfig,
+    destination: Client,
+    mirrors: Sequence[TopicInfo],
+    wanted: Mapping[str, plans.Positions],
+    check_unchanged: Callable[[], Awaitable[None]],
+) -> LinkState:
+    """Wait until the link has stored exactly the offsets in `wanted`, and return its state."""
+
+    def is_behind(mirror: TopicInfo) -> bool:
+        point = stored.state.point_of(mirror)
+        return point is None or plans.positions_of(point.point, config)[mirror.name] != wanted[mirror.name]
+
+    async with StoredPoints(destination, config.name) as stored:
+        try:
+            await stored.wait(mirrors, is_behind, QUIET_S)
+        except MirrorOperationError:
+            await check_unchanged()  # A link that follows active clients is not to blame.
+            await stored.wait(mirrors, is_behind, CATCH_UP_S)
+    return stored.state
+
+
+async def _check_complete(
+    config: LinkConfig,
+    source: KafkaSource,
+    destination: Client,
+    mirrors: Sequence[TopicInfo],
+    point: RestorePoint,
+) -> list[str]:
+    """Raise MirrorOperationError unless the mirrors have, and would keep, what Kafka has. Returns
+    warnings.
+    """
+    losses = await retention_losses(destination, mirrors, [point])
+    if losses.refusals:
+        raise MirrorOperationError(listed(losses.refusals), advice=_RAISE_RETENTION)
+    # Kafka does not tell whether it has dropped a tombstone before the link read it.
+    compacted = [each for each in mirrors if is_compacted(each)]
+    if differences := await _differences(config, source, destination, compacted, point):
+        raise MirrorOperationError(listed(differences), advice=_COPY_AGAIN)
+    return losses.warnings
+
+
+async def _differences(
+    config: LinkConfig,
+    source: KafkaSource,
+    destination: Client,
+    mirrors: Sequence[TopicInfo],
+    point: RestorePoint,
+) -> list[str]:
+    """Return a message for each partition whose committed records up to `point` differ from Kafka's."""
+    partitions, found = plans.partitions_in(mirrors), []
+    if not partitions:
+        return []
+    begins = await offsets_of(destination, partitions, "earliest")
+    async with aclosing(source.comparer(destination)) as comparer:
+        for each, offsets in partitions_of(point):
+            if each in partitions:
+                start = await source.log_start_of(each)
+                start = (
+                    start if getattr(config, "start", "earliest") == "earliest" else max(start, begins[each])
+                )
+                difference = await comparer.first_difference(
+                    each, range(start, offsets.stable_offset), is_compacted=is_compacted(partitions[each])
+                )
+                found += [f"{each} differs from Kafka: {difference}"] if difference else []
+    return found
+
+
+async def drill_from_kafka(
+    config: LinkConfig,
+    source: KafkaSource,
+    destination: Client,
+    *,
+    topics: Collection[str] = (),
+    progress: Progress = silently,
+) -> DrillReport:
+    """Compare a running link's mirrors (default: all) with Kafka: their settings, every committed record and
+    the groups' offsets. Kafka's clients may be running.
+    """
+    report = DrillReport()
+    progress("comparing the two clusters")
+    pairs = await _matching_topics(config, source, destination, topics, report)
+    if not pairs:
+        return report
+    mirrors, began_s = [mirror for _, mirror in pairs], destination.clock.monotonic()
+    point = await source.take_point([original for original, _ in pairs])
+    ends = {each: offsets.stable_offset for each, offsets in partitions_of(point)}
+    async with StoredPoints(destination, config.name) as stored:
+        try:
+            await stored.wait_for_ends(ends, mirrors, MAX_LAG_S)
+        except MirrorOperationError as error:
+            report.findings.append(error.message)
+            return report
+        report.lag_ms = round((destination.clock.monotonic() - began_s) * 1_000)
+        report.findings += await comparison.group_problems(destination, mirrors, stored)
+    losses = await retention_losses(destination, mirrors, [point])
+    report.findings += filter(None, [_unread_groups(point), *losses.refusals])
+    report.findings += await _differences(config, source, destination, mirrors, point)
+    report.warnings += losses.warnings + await _group_warnings(source)
+    report.compared_partitions = len(ends)
+    return report
+
+
+async def _matching_topics(
+    config: LinkConfig, source: KafkaSource, destination: Client, wanted: Collection[str], report: DrillReport
+) -> list[tuple[SourceTopic, TopicInfo]]:
+    """Add the topics that are not mirrored properly to `report`, and return the others with their mirrors."""
+    originals, mirrors = (await source.describe()).topics, await topics_of_link(destination, config.name)
+    names = originals.keys() | mirrors.keys() | {each for each in config.topics if "*" not in each}
+    if unknown := set(wanted) - names:
+        raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
+    if not names:
+        report.findings.append(f"link {config.name} selects no topic")
+    pairs = []
+    for name in sorted(set(wanted) or names):
+        original, mirror = originals.get(name), mirrors.get(name)
+        if problem := _topic_problem(original, mirror):
+            report.findings.append(f"topic {name} {problem}")
+        elif original is not None and mirror is not None:
+            pairs.append((original, mirror))
+            changed, unset = setting_changes(original, mirror)
+            if changed or unset:
+                report.findings.append(f"topic {name} and its mirror differ in {listed([*changed, *unset])}")
+            if unmapped := original.unmapped_settings:
+                report.warnings.append(f"these configs of topic {name} are not copied: {listed(unmapped)}")
+    return pairs
+
+
+def _topic_problem(original: SourceTopic | None, mirror: TopicInfo | None) -> str:
+    if original is None or original.problem:
+        return (
+            f"cannot be read: {original.problem if original else 'Kafka does not have it, or ACLs hide it'}"
+        )
+    if mirror is None:
+        return "has no mirror in the destination cluster"
+    if mirror.mirror.state != TOPIC_MIRROR:
+        return "is no longer a mirror in the destination cluster"
+    if mirror.mirror.peer_topic_id != original.topic_id:
+        return "was deleted and created again in Kafka"
+    if original.partitions != len(mirror.partitions):
+        return f"has {original.partitions} partitions, but its mirror has {len(mirror.partitions)}"
+    return ""

@@ -1,0 +1,93 @@
+"""Finds out what retention and compaction would get wrong in the mirrors of Kafka topics once they are writable."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from streamkeep.client import Client
+from streamkeep.mirror.kafka.retention import UNLIMITED, Copy, Losses, losses_of
+from streamkeep.mirror.operations.plans import listed, partitions_in
+from streamkeep.mirror.operations.steps import admin_of, offsets_of
+from streamkeep.mirror.state import LinkState
+from streamkeep.offsets import AtTime
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import UnavailableError
+from streamkeep_common.settings.topic import COMPACT, DELETE
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
+
+
+async def retention_losses(
+    destination: Client, mirrors: Sequence[TopicInfo], points: Iterable[RestorePoint]
+) -> Losses:
+    """Return what retention would delete after a promotion. `points` have the groups' offsets in Kafka."""
+    limited = partitions_in(each for each in mirrors if DELETE in setting_of(each, "cleanup_policy"))
+    group_offsets: defaultdict[TopicPartition, dict[str, int]] = defaultdict(dict)
+    for group in (group for point in points for group in point.groups):
+        for topic in group.topics:
+            for each in topic.partitions:
+                group_offsets[TopicPartition(topic.topic, each.partition)][group.group] = each.offset
+    limits = {each: int(setting_of(topic, "retention_bytes")) for each, topic in limited.items()}
+    sizes = await _sizes(destination, {each: limited[each] for each in limits if limits[each] != UNLIMITED})
+    expired = await _expired(destination, limited)
+    return losses_of(
+        {
+            each: Copy(sizes.get(each, 0), limits[each], expired.get(each, range(0)), group_offsets[each])
+            for each in limited
+        }
+    )
+
+
+async def failover_warnings(destination: Client, mirrors: Sequence[TopicInfo], state: LinkState) -> list[str]:
+    """Return the warnings for a failover of those `mirrors` whose source is Kafka."""
+    stored = {each.name: point for each in mirrors if (point := state.point_of(each)) and point.is_from_kafka}
+    if not (mirrors := [each for each in mirrors if each.name in stored]):
+        return []
+    losses = await retention_losses(destination, mirrors, [each.point for each in stored.values()])
+    warnings = [
+        f"{each}, so retention will delete records unless you raise it at once" for each in losses.refusals
+    ]
+    if compacted := [each.name for each in mirrors if is_compacted(each)]:
+        warnings.append(
+            f"{listed(compacted)} may still have keys that Kafka deleted, if the link ever lagged by more "
+            "than delete.retention.ms"
+        )
+    return warnings + losses.warnings
+
+
+def is_compacted(topic: TopicInfo) -> bool:
+    return COMPACT in setting_of(topic, "cleanup_policy")
+
+
+def setting_of(topic: TopicInfo, name: str) -> str:
+    return next(each.value for each in topic.settings if each.name == name)
+
+
+async def _sizes(client: Client, partitions: dict[TopicPartition, TopicInfo]) -> dict[TopicPartition, int]:
+    """Return the size of each partition on its leader."""
+    leaders = {each: topic.partitions[each.partition].leader for each, topic in partitions.items()}
+    sizes: dict[TopicPartition, int] = {}
+    for broker in set(leaders.values()) - {0}:
+        for directory in await admin_of(client).describe_log_dirs(broker):
+            found = {TopicPartition(each.topic, each.partition): each for each in directory.replicas}
+            sizes |= {each: found[each].size_bytes for each in found if leaders.get(each) == broker}
+    for each in partitions.keys() - sizes.keys():
+        raise UnavailableError(f"the size of {each} is unknown, because its leader has changed")
+    return sizes
+
+
+async def _expired(
+    client: Client, partitions: dict[TopicPartition, TopicInfo]
+) -> dict[TopicPartition, range]:
+    """Return the offsets of each partition's first records that are older than its `retention_ms`."""
+    ages = {each: int(setting_of(topic, "retention_ms")) for each, topic in partitions.items()}
+    now_ms = client.clock.now_ms()
+    cutoffs = {each: AtTime(max(0, now_ms - age)) for each, age in ages.items() if age != UNLIMITED}
+    firsts, ends = await offsets_of(client, cutoffs, AtTime(0)), await offsets_of(client, cutoffs, "latest")
+    kept = (await admin_of(client).list_offsets(cutoffs)).values_or_raise()
+    return {
+        each: range(first, kept[each].offset if kept[each].offset >= 0 else ends[each])
+        for each, first in firsts.items()
+        if first >= 0
+    }
