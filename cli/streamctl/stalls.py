@@ -30,12 +30,16 @@ class Stall:
 
 
 async def next_batch(
-    consumer: Consumer, batches: AsyncIterator[ConsumedBatch], timeout_s: float
+    consumer: Consumer,
+    batches: AsyncIterator[ConsumedBatch],
+    timeout_s: float,
+    *,
+    option: str | None = "--timeout",
 ) -> ConsumedBatch | None:
     """Return the consumer's next batch, or None if `batches` has ended.
 
     Raises CommandError if no batch arrives for `timeout_s`. The timeout is extended while a quota throttles
-    the consumer.
+    the consumer. `option` names the setting that raises it, if there is one.
     """
     loop = asyncio.get_running_loop()
     timer: asyncio.TimerHandle
@@ -52,18 +56,18 @@ async def next_batch(
         async with asyncio.timeout(None) as scope:
             return await anext(batches, None)
     except TimeoutError:
-        raise stalled(f"for {timeout_s:g} s", "--timeout") from None
+        raise stalled(f"for {timeout_s:g} s", option) from None
     finally:
         timer.cancel()
 
 
-def stalled(how_long: str, option: str) -> CommandError:
+def stalled(how_long: str, option: str | None) -> CommandError:
     """Return the error to raise when no record arrives although more are available.
 
     Without an error, the user could mistake the incomplete output for all of the data.
     """
     return CommandError(
         f"no record arrived {how_long} although more are available; check with `streamctl topic "
-        f"describe` that every partition has a leader, or raise {option}",
+        f"describe` that every partition has a leader{f', or raise {option}' if option else ''}",
         ExitCode.UNAVAILABLE,
     )

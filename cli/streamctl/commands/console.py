@@ -35,7 +35,11 @@ def _console_options(function: F) -> F:
     for option in (
         click.option("--https-key-file", type=_FILE, help="The private key of that certificate."),
         click.option("--https-certificate-file", type=_FILE, help="Serve HTTPS with this PEM certificate."),
-        click.option("--public-url", metavar="URL", help="The address that browsers use, such as a proxy's."),
+        click.option(
+            "--public-url",
+            metavar="URL",
+            help="The address that browsers use, such as a proxy's. It may have a path.",
+        ),
         click.option(
             "--login",
             is_flag=True,

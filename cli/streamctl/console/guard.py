@@ -31,10 +31,12 @@ SECURITY_HEADERS = {
 }
 
 
-def cookie_name(origin: str) -> str:
+def cookie_name(origin: str, root: str) -> str:
     """Return the session cookie's name. It has the port in it, as browsers share cookies across ports."""
     parts = urlsplit(origin)
-    return f"{'__Host-' if parts.scheme == 'https' else ''}streamkeep-{parts.port or parts.scheme}"
+    prefix = "__Secure-" if root else "__Host-"  # A __Host- cookie cannot be limited to a path.
+    path = root.replace("/", ".")
+    return f"{prefix if parts.scheme == 'https' else ''}streamkeep-{parts.port or parts.scheme}{path}"
 
 
 class Guard:
@@ -42,22 +44,35 @@ class Guard:
 
     For an accepted request, it sets `origin`, `session` and `form` in the request's state. `origins` maps
     each accepted Host header to its origin.
+
+    `root` is the path under which the console is served. It is removed from a request that still has it, and
+    added to every redirect, so that the routes need not know it.
     """
 
     def __init__(
-        self, app: ASGIApp, sessions: Sessions, origins: Mapping[str, str], *, read_only: bool
+        self, app: ASGIApp, sessions: Sessions, origins: Mapping[str, str], *, read_only: bool, root: str
     ) -> None:
         self._app = app
         self._sessions = sessions
         self._origins = origins
         self._read_only = read_only
+        self._root = root
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
-                MutableHeaders(scope=message).update(SECURITY_HEADERS)
+                headers = MutableHeaders(scope=message)
+                headers.update(SECURITY_HEADERS)
+                for name in ("location", "hx-redirect"):
+                    if self._root and name in headers:
+                        headers[name] = (
+                            self._root + urlsplit(headers[name])._replace(scheme="", netloc="").geturl()
+                        )
             await send(message)
 
+        if self._root and (scope["raw_path"] + b"/").startswith(f"{self._root}/".encode()):
+            scope["path"] = scope["path"][len(self._root) :] or "/"
+            scope["raw_path"] = scope["raw_path"][len(self._root) :] or b"/"
         refusal = await self._check(Request(scope, receive))
         await (refusal or self._app)(scope, receive, send_with_headers)
 
@@ -72,7 +87,8 @@ class Guard:
             return PlainTextResponse("The request came from another site.", 403)
         # A page that refreshes itself must not keep an unattended session alive.
         is_activity = is_post or "console-refresh" not in request.headers
-        session = self._sessions.find(request.cookies.get(cookie_name(origin), ""), is_activity=is_activity)
+        session_id = request.cookies.get(cookie_name(origin, self._root), "")
+        session = self._sessions.find(session_id, is_activity=is_activity)
         is_public = path == LOGIN_PATH or (path.startswith(STATIC_PREFIX) and not is_post)
         if session is None and not is_public:
             return _to_login(request)

@@ -16,6 +16,7 @@ from streamkeep.security import ClientSecurity
 
 DEFAULT_PORT = 7100
 _DEFAULT_PORTS = {"http": 80, "https": 443}
+_ROOT = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,11 @@ class ConsoleOptions:
         elif self.security.tls is None:
             raise ValueError("--login needs a cluster with TLS and authentication; give --ca-file or --tls")
 
+    @property
+    def root(self) -> str:
+        """The path under which the console is served, without a final slash. It is usually empty."""
+        return urlsplit(self.public_url or "").path.rstrip("/")
+
     def origins(self, port: int) -> dict[str, str]:
         """Map each Host header that the console accepts to its origin. The first is shown to users."""
         scheme = "https" if self.https_certificate_file else "http"
@@ -65,14 +71,16 @@ class ConsoleOptions:
 
 
 def origin_of(url: str) -> str:
-    """Return a URL as browsers write it in the Origin header.
+    """Return a URL's origin as browsers write it in the Origin header.
 
-    Raises ValueError unless the URL is HTTP or HTTPS and has only a scheme, a host and optionally a port.
+    Raises ValueError unless the URL is HTTP or HTTPS and has only a host, and optionally a port and a path.
     """
     parts = urlsplit(url)
-    is_origin = parts.path in ("", "/") and not (parts.query or parts.fragment or "@" in parts.netloc)
+    is_origin = _ROOT.fullmatch(parts.path) and not (parts.query or parts.fragment or "@" in parts.netloc)
     if parts.scheme not in _DEFAULT_PORTS or not parts.hostname or not is_origin or not url.isascii():
-        raise ValueError(f"'{url}' is not an address such as https://console.example.com, without a path")
+        raise ValueError(
+            f"'{url}' is not an address such as https://console.example.com or https://example.com/streamkeep"
+        )
     host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
     port = "" if parts.port in (None, _DEFAULT_PORTS[parts.scheme]) else f":{parts.port}"
     return f"{parts.scheme}://{host}{port}"

@@ -10,6 +10,7 @@ from markupsafe import Markup
 
 from streamctl.console.charts import SPANS_S
 from streamctl.console.listing import MISSING, group_url, rate_text, state, topic_url, url
+from streamctl.console.records.codecs import TITLES
 from streamctl.escaping import escape_text
 from streamctl.text import seconds_text, size_text
 
@@ -48,7 +49,8 @@ def _visible(value: object) -> object:
     return escape_text(value) if isinstance(value, str) and not isinstance(value, Markup) else value
 
 
-def environment() -> Environment:
+def environment(root: str = "") -> Environment:
+    """Return the templates. They start each URL with `root`, the path under which the console is served."""
     templates = Environment(
         loader=PackageLoader("streamctl.console"),
         autoescape=True,
@@ -69,6 +71,12 @@ def environment() -> Environment:
         time=time_text,
     )
     templates.globals.update(
-        command=command, group_url=group_url, topic_url=topic_url, url=url, spans=SPANS_S
+        command=command,
+        group_url=group_url,
+        topic_url=topic_url,
+        url=url,
+        spans=SPANS_S,
+        codecs=TITLES,
+        root=root,
     )
     return templates

@@ -56,12 +56,14 @@ async def serving(
             caller.principal,
             Sampler(cluster),
             Sessions(clock),
-            OneTimeLink(next(iter(origins.values())), on_new_link),
+            OneTimeLink(next(iter(origins.values())) + options.root, on_new_link),
             LoginAttempts(clock),
-            environment(),
+            environment(options.root),
             _navigation(options),
         )
-        guarded = Guard(_application(console), console.sessions, origins, read_only=options.read_only)
+        guarded = Guard(
+            _application(console), console.sessions, origins, read_only=options.read_only, root=options.root
+        )
         server = _Server(_config(guarded, options))
         await console.sampler.sample()
         async with _running(console, server, listener):

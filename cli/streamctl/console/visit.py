@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -75,6 +76,10 @@ class Console:
     tails: Slots = field(default_factory=lambda: Slots(8, "live views"))
     histograms: Recent[tuple[float, Chart]] = field(default_factory=lambda: Recent(64))
     sql_results: Recent[QueryResult] = field(default_factory=lambda: Recent(4))
+    exports: Recent[tuple[str, bytes]] = field(default_factory=lambda: Recent(4))
+    """The name and content of recent exports, by session and id."""
+    column_lookups: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(2))
+    """Makes the SQL page's lookups of columns wait for each other, and not take the slots of queries."""
 
 
 class Visit:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from functools import cache
-from typing import TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from streamctl.errors import CommandError, ExitCode
 from streamkeep.serializers import BYTES, Serializer
 from streamkeep_common.security.credentials import read_secret
 
+if TYPE_CHECKING:
+    from streamkeep.serializers.registry.json_writer import JsonWriter
+
 TIMEOUT_MS = 10_000
+_WRITER_TIMEOUT_MS = 3_000
 
 
 class Serializers(TypedDict):
@@ -33,32 +38,46 @@ def json_views(options: Mapping[str, str]) -> Serializers:
     return {"key_serializer": json_view(options), "value_serializer": json_view(options)}
 
 
+def json_writer(options: Mapping[str, str]) -> JsonWriter:
+    """Return the object that encodes typed JSON through the schema registry. Raises CommandError."""
+    return _cached_writer(**options)
+
+
 @cache
-def _cached_view(
-    *,
-    schema_registry: str = "",
-    schema_registry_user: str | None = None,
-    schema_registry_password_file: str | None = None,
-    schema_registry_token_file: str | None = None,
-    schema_registry_ca_file: str | None = None,
-) -> Serializer[bytes]:
+def _cached_view(**options: str) -> Serializer[bytes]:
     """Return a serializer that decodes records to JSON through the given schema registry.
 
     It is cached for each set of options, so that the console fetches each schema only once.
     """
-    try:
+    with _registry_errors():
         from streamkeep.serializers.registry import JsonView, RegistrySerializer
+
+        return JsonView(RegistrySerializer(**_arguments(options), timeout_ms=TIMEOUT_MS))
+
+
+@cache
+def _cached_writer(**options: str) -> JsonWriter:
+    with _registry_errors():
+        from streamkeep.serializers.registry.json_writer import JsonWriter
+
+        return JsonWriter(**_arguments(options), timeout_ms=_WRITER_TIMEOUT_MS)
+
+
+def _arguments(options: Mapping[str, str]) -> dict[str, Any]:
+    files = {kind: options.get(f"schema_registry_{kind}_file") for kind in ("password", "token")}
+    return {
+        "url": options.get("schema_registry", ""),
+        "user": options.get("schema_registry_user"),
+        "ca_file": options.get("schema_registry_ca_file"),
+        **{kind: file and read_secret(file, kind) for kind, file in files.items()},
+    }
+
+
+@contextmanager
+def _registry_errors() -> Iterator[None]:
+    try:
+        yield
     except ModuleNotFoundError as error:
         raise CommandError(str(error)) from None
-    try:
-        registry = RegistrySerializer(
-            schema_registry,
-            user=schema_registry_user,
-            password=schema_registry_password_file and read_secret(schema_registry_password_file, "password"),
-            token=schema_registry_token_file and read_secret(schema_registry_token_file, "token"),
-            ca_file=schema_registry_ca_file,
-            timeout_ms=TIMEOUT_MS,
-        )
     except (ValueError, OSError) as error:
         raise CommandError(f"the context's schema registry is invalid: {error}", ExitCode.USAGE) from None
-    return JsonView(registry)

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Protocol
 
 from streamctl.formats.format_string import Columns
 
 Headers = Sequence[tuple[str, bytes]]
+
+
+class Pattern(Protocol):
+    """A compiled regular expression for bytes, or one of the classes of `text_search`."""
+
+    def search(self, data: bytes, /) -> object: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,9 +25,9 @@ class Matcher:
     `name=value`. A null key or value never matches.
     """
 
-    key: re.Pattern[bytes] | None = None
-    value: re.Pattern[bytes] | None = None
-    header: re.Pattern[bytes] | None = None
+    key: Pattern | None = None
+    value: Pattern | None = None
+    header: Pattern | None = None
 
     @property
     def takes_all(self) -> bool:
@@ -42,14 +48,12 @@ class Matcher:
         return indexes
 
 
-def _found(
-    pattern: re.Pattern[bytes], column: Sequence[bytes | None], indexes: Sequence[int]
-) -> Sequence[int]:
+def _found(pattern: Pattern, column: Sequence[bytes | None], indexes: Sequence[int]) -> Sequence[int]:
     search = pattern.search
     return [index for index in indexes if (item := column[index]) is not None and search(item)]
 
 
-def _in_headers(pattern: re.Pattern[bytes], headers: Headers) -> bool:
+def _in_headers(pattern: Pattern, headers: Headers) -> bool:
     return any(pattern.search(b"%b=%b" % (name.encode(), value)) for name, value in headers)
 
 

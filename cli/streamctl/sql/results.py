@@ -12,6 +12,9 @@ from streamkeep.datatypes.values import quote_non_finite, without_formula
 
 Row = Sequence[str | None]
 
+BYTE_ORDER_MARK = "\ufeff"
+"""Starts a CSV file for spreadsheets. Without it, Excel reads UTF-8 in the system's code page."""
+
 _NEEDS_QUOTES = re.compile(r'[",;\t\r\n]|^\Z')
 """Matches a CSV cell that must be quoted.
 

@@ -55,6 +55,8 @@ CASES = {
     "GET /topics/{topic}/record": Case(READERS, RECORD),
     "GET /topics/{topic}/download": Case(READERS, RECORD),
     "GET /topics/{topic}/tail": Case(DESCRIBERS),  # It opens, and a test below follows it to its refusal.
+    "GET /topics/{topic}/export": Case(READERS, "as=csv&value=first"),
+    "GET /exported": Case("", "id=unknown"),
     "POST /search": Case(READERS, "topic=shop&value=first"),
     "POST /topics/{topic}/produce": Case(WRITERS, form={"value": "{}"}),
     "POST /topics/{topic}/resend": Case("admin", f"{RECORD}&destination=shop"),
@@ -238,9 +240,9 @@ def test_a_read_only_console_refuses_every_change_and_offers_none(cluster):
             assert "/sql" not in route or not has_succeeded(reply), route
 
 
-def test_the_session_cookie_is_hidden_from_scripts_other_sites_and_plain_http(running):
+def test_the_session_cookie_is_hidden_from_scripts_forms_of_other_sites_and_plain_http(running):
     reply = Visitor(ORIGIN, running.console.port).post("/login", user="reader", password=PASSWORD)
-    assert {"HttpOnly", "SameSite=strict", "Secure"} <= set(reply.headers["set-cookie"].split("; "))
+    assert {"HttpOnly", "SameSite=lax", "Secure"} <= set(reply.headers["set-cookie"].split("; "))
 
 
 @pytest.mark.parametrize(
@@ -278,7 +280,7 @@ def test_a_query_result_belongs_to_its_session_and_cannot_start_a_formula(runnin
         admin.post("/sql", q="select '=1+1' as \"@a\", 73314510714175488 as b").text,
     )[0]
     reply = admin.get(link)
-    assert reply.text == "'@a,b\n'=1+1,73314510714175488\n"
+    assert reply.text == "\ufeff'@a,b\n'=1+1,73314510714175488\n"
     assert reply.headers["content-disposition"].startswith("attachment")
     assert log_in(running, "reader").get(link).status == 404
 

@@ -20,16 +20,19 @@ from streamctl.ui.output import note
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamctl.commands.consume.consuming import Sink, Spans
+    from streamctl.formats.matching import Pattern
     from streamctl.selection.last_records import Offsets
     from streamctl.selection.offset_grammar import OffsetRange
     from streamctl.selection.topic_choice import TopicChoice
     from streamkeep import Consumer
 
 
-def _expression(
-    _context: click.Context, _parameter: click.Parameter, value: str | None
-) -> re.Pattern[bytes] | None:
+def _expression(_context: click.Context, _parameter: click.Parameter, value: str | None) -> Pattern | None:
     try:
+        if value is not None and not value.isascii() and value.isprintable():
+            from streamctl.formats.text_search import TextPattern
+
+            return TextPattern(value)  # As bytes, [Ä] would match Ö, and ü would miss JSON's \u00fc.
         return None if value is None else re.compile(os.fsencode(value))
     except re.error as error:
         raise click.BadParameter(f"'{value}' is not a regular expression: {error}") from error

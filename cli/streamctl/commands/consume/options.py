@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -20,6 +19,7 @@ if TYPE_CHECKING:
     from streamctl.commands.consume.consuming import Sink
     from streamctl.contexts.schema_registry import Serializers
     from streamctl.formats.format_string import Formatter
+    from streamctl.formats.matching import Pattern
     from streamctl.selection.offset_grammar import OffsetRange
     from streamctl.selection.topic_choice import TopicChoice
     from streamkeep.offsets import Isolation
@@ -44,9 +44,9 @@ class ConsumeOptions:
     idle_timeout_s: float | None
     count: int | None
     partitions: tuple[int, ...]
-    value_pattern: re.Pattern[bytes] | None
-    key_pattern: re.Pattern[bytes] | None
-    header_pattern: re.Pattern[bytes] | None
+    value_pattern: Pattern | None
+    key_pattern: Pattern | None
+    header_pattern: Pattern | None
     form: str | None
     parse_json: bool
     is_raw: bool

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from streamctl.console.listing import Grid, Shown, url
+from streamctl.console.listing import Grid, Shown, topic_url, url
 from streamctl.console.routing import Done, Section, Values
 from streamctl.console.visit import Visit
 from streamctl.reports import queues as reports
+from streamctl.reports.table import Table
 from streamctl.text import counted
 from streamkeep.errors import AuthorizationFailedError
 
@@ -45,8 +46,19 @@ async def queue(visit: Visit) -> Values:
         "definition": visit.listing(reports.definition_table(view.info), "definition"),
         "workers": visit.listing(reports.workers_table(view.info), "workers"),
         "jobs": visit.listing(reports.jobs_table(view), "jobs"),
-        "letters": visit.listing(reports.letters_table(letters), "letters"),
+        "letters": visit.listing(
+            _linked(reports.letters_table(letters), view.info.definition.dead_letters), "letters"
+        ),
     }
+
+
+def _linked(letters: Table, topic: str) -> Grid:
+    """Make each dead letter's offset, which is its first cell, a link to its record."""
+    rows = [
+        (Shown(str(at), int(str(at)), href=topic_url(topic, "record", partition=0, offset=at)), *rest)
+        for at, *rest in letters.rows
+    ]
+    return Grid(letters.columns, rows, letters.optional)
 
 
 @section.action("/queue/pause")

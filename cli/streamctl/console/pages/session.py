@@ -110,8 +110,15 @@ def _entered(visit: Visit, session: Session) -> Response:
 
 
 def _set_cookie(visit: Visit, response: Response, value: str, *, max_age: int | None = None) -> None:
-    origin = visit.request.state.origin
+    """Set the session cookie. It is sent with links from other sites, which can only show a page."""
+    origin, root = visit.request.state.origin, visit.console.options.root
     is_secure = origin.startswith("https:")
     response.set_cookie(
-        cookie_name(origin), value, max_age, secure=is_secure, httponly=True, samesite="strict"
+        cookie_name(origin, root),
+        value,
+        max_age,
+        path=root or "/",
+        secure=is_secure,
+        httponly=True,
+        samesite="lax",
     )

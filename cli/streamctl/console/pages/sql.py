@@ -16,7 +16,7 @@ from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_line
 from streamctl.sql.restricted import QueryResult, run_query
-from streamctl.sql.results import csv_text
+from streamctl.sql.results import BYTE_ORDER_MARK, csv_text
 
 section = Section("SQL", "/sql", "M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0")
 
@@ -44,7 +44,7 @@ async def editor(visit: Visit) -> Values:
 @section.route("GET", "/sql/columns")
 async def columns(visit: Visit) -> Response:
     await visit.cluster.topic(visit.topic)
-    with visit.console.queries.taken():
+    async with visit.console.column_lookups:
         described = await _start(visit, f"describe {_identifier(visit.topic)}", [])
     return HTMLResponse(visit.render("parts/columns.html", columns=[row[:2] for row in described.rows]))
 
@@ -84,8 +84,9 @@ async def result_page(visit: Visit) -> Response:
 async def result_csv(visit: Visit) -> Response:
     result = _stored(visit)
     text = csv_text([[name for name, _ in result.columns], *result.rows], spreadsheet=True)
+    disposition = f'attachment; filename="result{"-partial" if result.is_truncated else ""}.csv"'
     return Response(
-        text, headers={"Content-Disposition": 'attachment; filename="result.csv"'}, media_type="text/csv"
+        BYTE_ORDER_MARK + text, headers={"Content-Disposition": disposition}, media_type="text/csv"
     )
 
 

@@ -14,6 +14,7 @@ from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.reports.topics import describe_topic, partitions_table
 from streamctl.text import setting_text, size_text
+from streamkeep_common.settings.topic import TOPIC_SETTINGS
 
 section = Section("Topics", "/topics", "M4 6h16M4 12h16M4 18h10")
 
@@ -77,9 +78,11 @@ async def settings(visit: Visit) -> Values:
 
     def grid(*, defaults: bool) -> Grid:
         rows = [
-            (each.name, setting_text(each.name, each.value)) for each in found if each.is_default == defaults
+            (each.name, setting_text(each.name, each.value), _description(each.name))
+            for each in found
+            if each.is_default == defaults
         ]
-        return Grid(("SETTING", "VALUE"), rows)
+        return Grid(("SETTING", "VALUE", "DESCRIPTION"), rows)
 
     return {
         "summary": (await visit.snapshot()).topics.get(visit.topic),
@@ -87,6 +90,11 @@ async def settings(visit: Visit) -> Values:
         "changed": visit.listing(grid(defaults=False), "changed"),
         "defaults": visit.listing(grid(defaults=True), "defaults"),
     }
+
+
+def _description(name: str) -> str:
+    """Return what a topic setting does, or "" for one that only a newer cluster has."""
+    return TOPIC_SETTINGS[name].doc if name in TOPIC_SETTINGS else ""
 
 
 @section.action("/topics")

@@ -63,7 +63,7 @@ async def _next_message(child: ChildProcess, deadline_s: float | None) -> Found:
             line = await child.receive()
     except TimeoutError:
         raise CommandError(
-            f"the search was stopped after {TIMEOUT_S} s; narrow the range or the filter"
+            f"the search was stopped after {TIMEOUT_S} s, so matches may be missing; narrow the range"
         ) from None
     if line is None:
         raise CommandError("the search exceeded its limit of time or memory; simplify the filter")

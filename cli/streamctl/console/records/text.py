@@ -12,6 +12,7 @@ from collections.abc import Iterator
 import msgspec
 
 from streamctl.escaping import escape_line
+from streamctl.formats.text_search import TextPattern, readable_json
 
 PREVIEW_CHARACTERS = 300
 MAX_TEXT_BYTES = 1 << 20
@@ -29,8 +30,20 @@ def preview(data: bytes | None) -> str | None:
     """Return the start of a key or value on one line. Bytes that are not UTF-8 become `\\xHH`."""
     if data is None:
         return None
-    text = data[: PREVIEW_CHARACTERS * 4 + 4].decode(errors="backslashreplace")
+    text = data[: PREVIEW_CHARACTERS * 12 + 12].decode(errors="backslashreplace")
+    if text.startswith(("{", "[", '"')):
+        text = readable_json(text)
     return escape_line(text[:PREVIEW_CHARACTERS]) + ("…" if len(text) > PREVIEW_CHARACTERS else "")
+
+
+def pattern_of(text: str, *, is_plain: bool = False) -> TextPattern:
+    """Return a pattern that also finds JSON as `formatted` spaces it. Raises `re.error`."""
+    return TextPattern(text, is_plain=is_plain, spaced=lambda each: msgspec.json.format(each, indent=0))
+
+
+def whole_text(data: bytes | None) -> str | None:
+    """Return a key or a header in full. Bytes that are not UTF-8 become `\\xHH`."""
+    return None if data is None else data.decode(errors="backslashreplace")
 
 
 def formats_of(data: bytes) -> list[str]:
@@ -50,7 +63,7 @@ def formatted(data: bytes, form: str) -> tuple[list[Token], int]:
     Long text and hex are truncated.
     """
     if form == "json":
-        return list(_json_tokens(data.decode())), len(data)
+        return list(_json_tokens(readable_json(data.decode()))), len(data)
     shown = data[: MAX_HEX_BYTES if form == "hex" else MAX_TEXT_BYTES]
     return [("", _hex_dump(shown) if form == "hex" else shown.decode(errors="backslashreplace"))], len(shown)
 

@@ -218,6 +218,9 @@ document.addEventListener("submit", (event) => {
 
 // --- Mouse and keyboard ---
 
+// Opening a topic on the SQL page again repeats a lookup of its columns that has failed.
+document.addEventListener("toggle", ({ target }) => target.open && target.querySelector(".notice") && htmx.trigger(target, "retry"), true);
+
 function closeDetail() {
   if (!$("#detail > *")) return;
   $("#detail").replaceChildren();

@@ -120,8 +120,12 @@ def test_origins_are_written_as_browsers_write_them():
         "[::1]": "http://[::1]",
         "localhost": "http://localhost",
     }
-    with pytest.raises(ValueError, match="without a path"):
-        origin_of("https://console.test/streamkeep")
+    assert (
+        ConsoleOptions("", "", public_url="http://localhost:8080/ops/streamkeep/").root == "/ops/streamkeep"
+    )
+    for rest in ("//other.test", "/a/../b", '/a"b', "/a?b"):
+        with pytest.raises(ValueError, match="is not an address"):
+            origin_of(f"https://console.test{rest}")
     with pytest.raises(ValueError, match="needs --login"):
         ConsoleOptions("", "", public_url="https://console.test")
 
@@ -175,6 +179,11 @@ def test_vendored_files_have_their_documented_hashes():
     assert documented == {
         each.name: hashlib.sha256(each.read_bytes()).hexdigest() for each in vendor.glob("*.min.*")
     }
+
+
+def test_every_url_in_a_template_starts_with_the_consoles_path():
+    bare = re.compile(r'\b(href|src|action|hx-get|hx-post)="(?!#|\{\{ root \}\})')
+    assert [each.name for each in PACKAGE.rglob("*.html") if bare.search(each.read_text())] == []
 
 
 def test_nothing_turns_off_escaping():
