@@ -17,7 +17,6 @@ from pathlib import Path
 
 import duckdb
 import msgspec
-from streamkeep.connect.connectors.files.values import excerpt
 
 from streamctl.errors import CommandError
 from streamkeep.connect.connectors.files.reading.csv_options import CsvOptions, Table
@@ -26,6 +25,7 @@ from streamkeep.connect.connectors.files.reading.listing import File, signature_
 from streamkeep.connect.connectors.files.reading.progress import GZIP_ERRORS, Progress
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
 from streamkeep.connect.connectors.files.reading.text_reader import TextReader
+from streamkeep.datatypes.values import excerpt
 
 _CSV_NAME = re.compile(r".+\.[ct]sv(\.gz)?", re.IGNORECASE)
 _ADVICE = re.compile(r"; (set|correct|remove|check|close|write) .*", re.DOTALL)
