@@ -27,8 +27,7 @@ def secured(tmp_path_factory):
         for topic in ("orders", "private"):
             admin.create_topic(topic, partitions=1)
         admin.alter_group_offsets("billing", {("orders", 0): 0})
-        grants = [(each, "topic", "orders") for each in ("read", "describe_configs")]
-        grants += [("describe", "topic", "private"), ("describe", "group", "*")]
+        grants = [("read", "topic", "orders"), ("describe", "topic", "private"), ("describe", "group", "*")]
         admin.add_acls([Acl("User:link", *each) for each in grants])
         yield secured
 
@@ -54,8 +53,7 @@ def link_of(secured, properties, destination="localhost:1"):
     return LinkConfig(name="in", source=source, destination=Endpoint(destination), topics=("*",))
 
 
-@pytest.mark.parametrize("login", ["SCRAM-SHA-256", "PLAIN", "OAUTHBEARER", "files", "pem"])
-async def test_groups_are_read_with_each_kind_of_credentials(secured, token_url, login):
+def properties_of(secured, token_url, login):
     properties = {"security.protocol": "SASL_SSL", "sasl.mechanism": login} | PASSWORD
     if login == "OAUTHBEARER":
         oidc = {
@@ -71,6 +69,12 @@ async def test_groups_are_read_with_each_kind_of_credentials(secured, token_url,
             properties |= (
                 {f"{name}.pem": Path(path).read_text()} if login == "pem" else {f"{name}.location": str(path)}
             )
+    return properties
+
+
+@pytest.mark.parametrize("login", ["SCRAM-SHA-256", "PLAIN", "OAUTHBEARER", "files", "pem"])
+async def test_groups_are_read_with_each_kind_of_credentials(secured, token_url, login):
+    properties = properties_of(secured, token_url, login)
     async with aclosing(open_kafka(link_of(secured, properties))) as source:
 
         async def take_point():

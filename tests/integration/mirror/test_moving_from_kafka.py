@@ -6,7 +6,6 @@ as by `make trial NAME=kafka-migration`.
 
 import asyncio
 import os
-import time
 from contextlib import closing
 
 import confluent_kafka
@@ -22,6 +21,7 @@ from streamkeep.mirror.operations import from_kafka
 from streamkeep.testing import Cluster
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.records import Codec
+from streamkeep_common.seams.real.clock import RealClock
 from tests.bench.peers.kafka import Kafka
 from tests.support.kafka.java import KAFKA, QUICK_START
 from tests.support.mirrors import caught_up, running
@@ -140,7 +140,7 @@ async def test_a_mirror_above_its_size_limit_is_not_promoted_until_the_limit_is_
 
 async def test_expired_records_block_a_switchover_only_while_a_group_has_not_read_them(source, admin, link):
     config = link("aged", {"retention.ms": "3600000"})
-    write(source, "aged", [b"old"] * 2, timestamp=round(time.time() - 7200) * 1_000)
+    write(source, "aged", [b"old"] * 2, timestamp=RealClock().now_ms() - 7_200_000)
     write(source, "aged", [b"new"])
     await first_commit(source, "aged", {"aged-readers": (1, "")})
     async with running(config):

@@ -1,4 +1,4 @@
-"""Finds out what retention and compaction would get wrong in the mirrors of Kafka topics once they are writable."""
+"""Checks the mirrors of Kafka topics against their cleanup policies before they become writable."""
 
 from __future__ import annotations
 
