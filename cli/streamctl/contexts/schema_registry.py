@@ -12,6 +12,7 @@ from streamkeep.serializers import BYTES, Serializer
 from streamkeep_common.security.credentials import read_secret
 
 if TYPE_CHECKING:
+    from streamkeep.serializers.registry import JsonView
     from streamkeep.serializers.registry.json_writer import JsonWriter
 
 TIMEOUT_MS = 10_000
@@ -35,7 +36,10 @@ def json_view(options: Mapping[str, str]) -> Serializer[bytes]:
 
 def json_views(options: Mapping[str, str]) -> Serializers:
     """Return the consumer arguments that decode both keys and values to JSON, as `json_view` does."""
-    return {"key_serializer": json_view(options), "value_serializer": json_view(options)}
+    if not options:
+        return {"key_serializer": BYTES, "value_serializer": BYTES}
+    view = _cached_view(**options)
+    return {"key_serializer": view.for_keys(), "value_serializer": view}
 
 
 def json_writer(options: Mapping[str, str]) -> JsonWriter:
@@ -44,7 +48,7 @@ def json_writer(options: Mapping[str, str]) -> JsonWriter:
 
 
 @cache
-def _cached_view(**options: str) -> Serializer[bytes]:
+def _cached_view(**options: str) -> JsonView:
     """Return a serializer that decodes records to JSON through the given schema registry.
 
     It is cached for each set of options, so that the console fetches each schema only once.

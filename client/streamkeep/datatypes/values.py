@@ -2,17 +2,45 @@
 
 from __future__ import annotations
 
+import math
 import re
+from codecs import BOM_UTF8
 from decimal import Decimal
 from typing import Any
 
 import msgspec
 
+from streamkeep.datatypes.ticks import Moment, Ticks, moment_text
+
 _STRING_OR_NON_FINITE = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|(NaN|-?Infinity)', re.DOTALL)
 _FORMULA = re.compile(r"[\t\r\n]|[\s\0]*[-=+@\uff0d\uff1d\uff0b\uff20]")
 _NEGATIVE_NUMBER = re.compile(r"-([0-9]+(\.[0-9]+)?|\.[0-9]+)([eE][-+]?[0-9]+)?")
 _DECODER = msgspec.json.Decoder(float_hook=Decimal)
-encode = msgspec.json.Encoder(decimal_format="number").encode
+_NOT_FINITE = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
+
+
+def _encodable(value: object) -> object:
+    if not isinstance(value, Ticks):
+        raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+    return int(value) if value.unit_ns == 1 else moment_text(Moment(value.kind, value * value.unit_ns))
+
+
+encode = msgspec.json.Encoder(decimal_format="number", enc_hook=_encodable).encode
+
+
+def encode_decoded(value: Any) -> bytes:
+    """Encode a value that may contain floats. NaN and infinities become strings, where `encode` writes null."""
+    data = encode(value)
+    return encode(with_quoted_floats(value)) if b"null" in data else data
+
+
+def with_quoted_floats(value: Any) -> Any:
+    """Return a value in which the floats that JSON has no numbers for are replaced by their names."""
+    if isinstance(value, float):
+        return value if math.isfinite(value) else _NOT_FINITE[str(float(value))]
+    if isinstance(value, dict):
+        return {name: with_quoted_floats(each) for name, each in value.items()}
+    return list(map(with_quoted_floats, value)) if isinstance(value, list) else value
 
 
 def decode(data: bytes) -> Any:
@@ -22,6 +50,24 @@ def decode(data: bytes) -> Any:
     try:
         return _DECODER.decode(data)
     except (msgspec.DecodeError, RecursionError, ArithmeticError) as error:
+        raise ValueError(str(error)) from None
+
+
+def decode_leniently(data: bytes) -> Any:
+    """Like `decode`, but accept a byte order mark, and bare NaN and infinities, which become strings."""
+    try:
+        return decode(data)
+    except ValueError:
+        return decode(quote_non_finite(data.removeprefix(BOM_UTF8)))
+
+
+def compact(data: bytes) -> bytes:
+    """Return JSON text on one line, with its numbers as they are written. Raises ValueError if it is invalid."""
+    try:
+        text = quote_non_finite(data.removeprefix(BOM_UTF8))
+        text.decode()
+        return msgspec.json.format(text, indent=-1)
+    except (msgspec.DecodeError, RecursionError) as error:
         raise ValueError(str(error)) from None
 
 
@@ -36,8 +82,11 @@ def decode_object(data: bytes) -> dict[str, Any]:
 
 
 def as_text(value: object) -> str:
-    """Return a string unchanged, and any other value as JSON text."""
-    return value if isinstance(value, str) else encode(value).decode()
+    """Return what is a string in JSON without its quotes, and any other value as JSON text."""
+    if isinstance(value, str):
+        return value
+    text = (encode_decoded(value) if isinstance(value, float | dict | list) else encode(value)).decode()
+    return text[1:-1] if text.startswith('"') and not isinstance(value, msgspec.Raw) else text
 
 
 def without_formula(text: str) -> str:

@@ -9,6 +9,7 @@ Needs the `tables` extra. The guide is docs/guides/tables.md.
 
 try:
     from streamkeep.tables.decoding import ColumnError, to_arrow
+    from streamkeep.tables.notices import Notice
     from streamkeep.tables.scanning import ScanStats
     from streamkeep.tables.sending import send_table, send_table_async
     from streamkeep.tables.topic_table import TopicTable
@@ -20,4 +21,4 @@ except ModuleNotFoundError as error:
         name=error.name,
     ) from None
 
-__all__ = ["ColumnError", "ScanStats", "TopicTable", "send_table", "send_table_async", "to_arrow"]
+__all__ = ["ColumnError", "Notice", "ScanStats", "TopicTable", "send_table", "send_table_async", "to_arrow"]

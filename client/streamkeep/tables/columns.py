@@ -1,137 +1,135 @@
-"""The columns of a topic: their names and types, inferred from a sample of records. No I/O.
+"""The columns of a topic: their names and types, chosen from a sample of records. No I/O.
 
-The types and the inference rules are those of the Parquet sinks, with one exception: a field that holds only
-numbers never becomes a text column, because numbers stored as text compare and sort wrongly.
+A field's type is the first of these that exists: the user's declaration, the type in the record's schema, the
+type that the record's writer published in a header, and the type that is inferred from the values.
 """
 
 from __future__ import annotations
 
-import re
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from decimal import Decimal
-from functools import partial
 from typing import Any
 
 import pyarrow as pa
 
+from streamkeep.consumer.records import Headers
 from streamkeep.datatypes.arrow_values import arrow_type
-from streamkeep.datatypes.columns import CONVERSION_ERRORS, common_type, converter, kind_of
-from streamkeep.datatypes.values import as_text, decode_object, encode, quote_non_finite
+from streamkeep.datatypes.columns import CONVERSION_ERRORS, Origin
+from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, parse_type, published_types
+from streamkeep.datatypes.inference import MAX_MEMBERS, Shape
+from streamkeep.datatypes.values import encode
+from streamkeep.tables.formats import Formats
+from streamkeep.tables.notices import Notice, text_notice
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
 
-MAX_INFERRED_FIELDS = 1_000
-"""The most JSON fields that become inferred columns. Without a limit, records whose field names are data,
-such as user ids, would produce a huge number of columns.
-"""
+MAX_INFERRED_FIELDS = MAX_MEMBERS
 RECORD_COLUMNS = ("_partition", "_offset", "_timestamp", "_key", "_value", "_headers")
 TIMESTAMP = pa.timestamp("ms", "UTC")
 HEADERS = pa.list_(pa.struct({"name": pa.string(), "value": pa.binary()}))
-
-_BYTES_TYPES = {"text": pa.string(), "binary": pa.binary()}
-_DECIMAL_DIGITS = 38
-_NUMERIC_KINDS = {"integer", "long", "double", "decimal", "non-finite"}
-_NON_FINITE = ("NaN", "Infinity", "-Infinity")
-_BELOW_MICROSECONDS = re.compile(r":\d\d[.,]\d{6}0*[1-9]")
+BINARY = ColumnType("binary")
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field of the records' JSON objects, and the type of its column."""
+    """A field of the records' values, or their key, and the type of its column.
+
+    The type is NULL if the sample had only nulls, and the column is then text. `if_ordered` is the warning
+    for a query that orders a text column of numbers or times. `is_code` means that those are plain integers,
+    for which at least a test of equality gives the right answer.
+    """
 
     name: str
-    type: str
-    is_declared: bool
-    is_unknown: bool = False
-    """Whether the sample had only nulls in this field, in which case its type, "text", is a guess."""
+    type: ColumnType
+    origin: Origin
+    if_ordered: Notice | None = None
+    is_code: bool = False
 
     @property
     def arrow_type(self) -> pa.DataType:
-        # Arrow cannot filter its JSON extension type.
-        return pa.string() if self.type == "json" else arrow_type(self.type)
-
-    def converter(self) -> Callable[[Any], Any]:
-        """Return a function that converts a non-null JSON value to this column's type, or raises one of
-        CONVERSION_ERRORS.
-
-        If the user declared the type, the function also parses text such as "12". If a numeric type was
-        inferred, it accepts only numbers that the type represents exactly.
-        """
-        if self.is_unknown:
-            return _text_unless_number
-        if self.type == "timestamp":
-            return _exact_timestamp
-        if not self.is_declared and self.type.startswith("decimal"):
-            return partial(_exact_decimal, converter(self.type))
-        if self.is_declared or self.type not in ("integer", "double"):
-            return converter(self.type)
-        return _exact_integer if self.type == "integer" else _exact_double
+        return arrow_type(self.type, in_table=True)
 
 
 @dataclass(frozen=True, slots=True)
 class Columns:
-    """The Arrow schema of a topic's table, and the JSON field from which each column is read. Record metadata
-    columns such as `_offset` have no field.
+    """The Arrow schema of a topic's table, the field from which each column is read, and the formats of the
+    records. Record metadata columns such as `_offset` have no field.
     """
 
     schema: pa.Schema
     fields: Mapping[str, Field]
+    key: Field
+    formats: Formats
 
 
 class Sample:
-    """Infers a table's columns from the JSON types that occur in a sample of records.
+    """Chooses a table's columns from a sample of records.
 
-    `declared` maps field names to types that replace the inferred ones. An unknown type raises ValueError.
+    `declared` maps field names to types that replace all others. An unknown type raises ValueError.
     """
 
-    def __init__(self, declared: Mapping[str, str] | None) -> None:
+    def __init__(self, declared: Mapping[str, str] | None, formats: Formats | None = None) -> None:
         if not isinstance(declared, Mapping | None):
             raise TypeError("columns takes a mapping from names to types, such as {'delay': 'double'}")
-        self._declared = dict(declared or {})
-        self._bytes_types = {name: self._declared.pop(name, "") for name in ("_key", "_value")}
-        for name, column_type in self._bytes_types.items():
-            if column_type and column_type not in _BYTES_TYPES:
-                raise ValueError(f"columns: {name} must be text or binary, not {column_type!r}")
-        for column_type in self._declared.values():
-            converter(column_type)
-        self._kinds: defaultdict[str, set[str]] = defaultdict(set)
-        self._scales: defaultdict[str, int] = defaultdict(int)
-        """The largest number of digits after the decimal point, by field."""
+        self._declared = {name: parse_type(each) for name, each in (declared or {}).items()}
+        self._key_type, self._value_type = (self._declared.pop(name, None) for name in ("_key", "_value"))
+        if self._value_type not in (None, TEXT, BINARY):
+            raise ValueError(f"columns: _value must be text or binary, not {str(self._value_type)!r}")
+        self._formats = formats or Formats()
+        self._values, self._keys = Shape(is_basic=self._formats.is_basic), Shape(depth=1)
+        self._untyped_keys: ColumnType | None = None
+        """TEXT or BINARY, once the sample has a key without a schema."""
 
-    def add(self, keys: Iterable[bytes | None], values: Iterable[bytes | None]) -> None:
-        """Add the keys and values of records to the sample. A value that is not a JSON object contributes no
-        fields.
-        """
-        present = list(filter(None, values))
-        for name, column in (("_key", filter(None, keys)), ("_value", present)):
-            if not self._bytes_types[name] and not all(map(_is_utf8, column)):
-                self._bytes_types[name] = "binary"
-        kinds = self._kinds
-        for value in present:
-            with suppress(ValueError):
-                for name, item in parse_object(value).items():
-                    if len(kinds) < MAX_INFERRED_FIELDS or name in kinds:
-                        kinds[name].add(_kind(item))
-                        if type(item) is Decimal:
-                            self._scales[name] = max(self._scales[name], _scale(item))
+    def add(
+        self, keys: Iterable[bytes | None], values: Iterable[bytes | None], headers: Iterable[Headers] = ()
+    ) -> None:
+        """Add records to the sample. A value that is not an object contributes no fields."""
+        self._add_keys(filter(None, keys))
+        objects, schemas = [], {}
+        for value in filter(None, values):
+            # A read reports what cannot be decoded, with its offset.
+            with suppress(*CONVERSION_ERRORS):
+                if self._value_type is None and not _is_utf8(self._formats.value_bytes(value) or b""):
+                    self._value_type = BINARY
+                column_type, fields = self._formats.fields(value)
+                objects.append(fields)
+                schemas[id(column_type)] = column_type
+        for column_type in filter(None, schemas.values()):
+            if column_type.kind == "struct":
+                self._values.expect(column_type)
+        has_writer_types = not self._formats.is_basic and id(None) in schemas
+        published = {id(each): each for each in map(published_types, headers if has_writer_types else ())}
+        self._values.add_objects(objects, filter(None, published.values()))
+
+    def _add_keys(self, keys: Iterable[bytes]) -> None:
+        values: list[Any] = []
+        for key in dict.fromkeys(keys):
+            with suppress(*CONVERSION_ERRORS):
+                column_type, value = self._formats.key(key)
+                if column_type is not None:
+                    self._keys.expect(column_type)
+                elif _is_utf8(value):
+                    value, self._untyped_keys = value.decode(), self._untyped_keys or TEXT
+                else:
+                    self._untyped_keys = BINARY
+                values.append(value)
+        self._keys.add(values)
 
     def is_conclusive(self) -> bool:
-        """Return whether the sample is enough to infer the columns: it has at least one JSON field, and the
-        type of every field is known.
+        """Return whether the sample is enough to infer the columns: it has at least one field, and the type
+        of every field is known.
         """
-        return bool(self._kinds) and not any(map(self._is_unknown, self._kinds))
-
-    def _is_unknown(self, name: str) -> bool:
-        return name not in self._declared and self._kinds.get(name) == {"null"}
+        shapes = self._values.members
+        return bool(shapes) and all(
+            name in self._declared or shape.column_type() != NULL for name, shape in shapes.items()
+        )
 
     def _warn_of_wrong_case(self) -> None:
-        sampled = {name.lower(): name for name in self._kinds if name not in self._declared}
+        sampled = {name.lower(): name for name in self._values.members if name not in self._declared}
         for name in self._declared:
-            if name not in self._kinds and (similar := sampled.get(name.lower())):
+            if name not in self._values.members and (similar := sampled.get(name.lower())):
                 _logger.warning(
                     "no sampled record has the declared field %r; field names are case-sensitive, so did "
                     "you mean %r?",
@@ -140,75 +138,33 @@ class Sample:
                 )
 
     def columns(self) -> Columns:
-        """Return the table's columns: the JSON fields in the order in which they first appeared, the declared
+        """Return the table's columns: the fields in the order in which they first appeared, the declared
         fields that never appeared, and then RECORD_COLUMNS.
         """
         self._warn_of_wrong_case()
-        inferred = {name: _inferred_type(kinds, self._scales[name]) for name, kinds in self._kinds.items()}
-        types = inferred | self._declared
-        fields = {
-            column: Field(name, types[name], name in self._declared, self._is_unknown(name))
-            for name, column in _column_names(list(types)).items()
-        }
-        key, value = (_BYTES_TYPES[each or "text"] for each in self._bytes_types.values())
-        record_types = (pa.int32(), pa.int64(), TIMESTAMP, key, value, HEADERS)
+        by_name = {name: _field(name, each, each.column_type()) for name, each in self._values.members.items()}
+        by_name |= {name: Field(name, each, "declared") for name, each in self._declared.items()}
+        fields = {column: by_name[name] for name, column in _column_names(list(by_name)).items()}
+        if self._key_type:
+            key = Field("_key", self._key_type, "declared")
+        else:
+            key_type = self._untyped_keys or self._keys.column_type()
+            key = _field("_key", self._keys, TEXT if key_type == NULL else key_type)
+        value = arrow_type(self._value_type or TEXT)
+        record_types = (pa.int32(), pa.int64(), TIMESTAMP, key.arrow_type, value, HEADERS)
         schema = pa.schema(
             {column: field.arrow_type for column, field in fields.items()}
             | dict(zip(RECORD_COLUMNS, record_types, strict=True))
         )
-        return Columns(schema.with_metadata(_pandas_metadata(fields)), fields)
+        metadata = _pandas_metadata({**fields, "_key": key})
+        return Columns(schema.with_metadata(metadata), fields, key, self._formats)
 
 
-def parse_object(data: bytes) -> dict[str, Any]:
-    """Parse a JSON object, with fractions as Decimal. Raises ValueError if `data` is anything else.
-
-    Bare NaN and infinities, which Python's json module writes although they are not JSON, become strings.
-    """
-    try:
-        return decode_object(data)
-    except ValueError:
-        return decode_object(quote_non_finite(data))
-
-
-def fitting_type(value: Any) -> str:
-    """Return a column type that holds the value exactly, with "text" as the last resort."""
-    column_type = _inferred_type({_kind(value)}, _scale(value) if type(value) is Decimal else 0)
-    try:
-        converter(column_type)(value)
-    except CONVERSION_ERRORS:
-        return "text"
-    return column_type
-
-
-def _kind(value: Any) -> str:
-    """Return the narrowest column type that holds a JSON value exactly. A number that fits neither a 64-bit
-    integer nor a double is "decimal", and NaN or an infinity is "non-finite".
-    """
-    if (kind := kind_of(value)) != "text":
-        return kind
-    if type(value) in (int, Decimal):
-        return "decimal"
-    return "non-finite" if value in _NON_FINITE else "text"
-
-
-def _scale(number: Decimal) -> int:
-    return max(0, -int(number.as_tuple().exponent))
-
-
-def _inferred_type(kinds: set[str], scale: int) -> str:
-    """Return the column type for a field whose sampled values were of these `kinds`. NaN and infinities count
-    as doubles if the field has other numbers, and otherwise as text.
-
-    Numbers that fit neither an integer nor a double get the widest decimal type. If that is too narrow as
-    well, reading the field raises ColumnError.
-    """
-    kinds = kinds - {"null"}
-    if kinds <= {"non-finite"}:
-        return "text"
-    common = common_type({"double" if each == "non-finite" else each for each in kinds})
-    if common == "text" and kinds <= _NUMERIC_KINDS:
-        return f"decimal({_DECIMAL_DIGITS},{min(scale, _DECIMAL_DIGITS)})"
-    return common
+def _field(name: str, shape: Shape, column_type: ColumnType) -> Field:
+    origin: Origin = "known" if shape.is_known else "inferred"
+    if column_type != TEXT or not (holds := shape.text_holds()):
+        return Field(name, column_type, origin)
+    return Field(name, column_type, origin, text_notice(name, shape), is_code=holds[0] == "integers")
 
 
 def _column_names(names: list[str]) -> dict[str, str]:
@@ -235,7 +191,7 @@ def _pandas_metadata(fields: Mapping[str, Field]) -> dict[str, bytes]:
     columns = [
         {"name": name, "field_name": name, "pandas_type": types[0], "numpy_type": types[1], "metadata": None}
         for name, field in fields.items()
-        if (types := nullable.get(field.type))
+        if (types := nullable.get(field.type.kind))
     ]
     return {"pandas": encode({"index_columns": [], "column_indexes": [], "columns": columns})}
 
@@ -246,40 +202,3 @@ def _is_utf8(data: bytes) -> bool:
     except UnicodeDecodeError:
         return False
     return True
-
-
-def _text_unless_number(value: Any) -> str:
-    """Convert a value to text, for a column whose type is unknown because the sample had only nulls. Raises
-    ValueError for a number, which would compare and sort wrongly as text.
-    """
-    if type(value) in (int, Decimal):
-        raise ValueError("a number")
-    return as_text(value)
-
-
-def _exact_integer(value: Any) -> int:
-    if type(value) not in (int, Decimal) or not -(2**63) <= value < 2**63 or value != int(value):
-        raise ValueError("not a 64-bit integer")
-    return int(value)
-
-
-def _exact_double(value: Any) -> float:
-    if type(value) is Decimal:
-        text = str(value)
-        if repr(double := float(text)) == text:
-            return double
-    if kind_of(value) not in ("integer", "double") and value not in _NON_FINITE:
-        raise ValueError("the value is not a number that a double holds exactly")
-    return float(value)
-
-
-def _exact_decimal(convert: Callable[[Any], Any], value: Any) -> Any:
-    if type(value) not in (int, Decimal):
-        raise ValueError("not a number")
-    return convert(value)
-
-
-def _exact_timestamp(value: Any) -> Any:
-    if isinstance(value, str) and _BELOW_MICROSECONDS.search(value):
-        raise ValueError("the timestamp is more precise than a microsecond")
-    return converter("timestamp")(value)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from decimal import Decimal
+from functools import partial
 from itertools import chain, repeat
 from operator import attrgetter
 from types import NoneType
@@ -19,14 +20,16 @@ from typing import Any, Literal
 
 import msgspec
 import pyarrow as pa
-from google.protobuf.json_format import MessageToDict
-from google.protobuf.message import Message
 
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.datatypes.columns import CONVERSION_ERRORS
-from streamkeep.datatypes.values import encode, excerpt
-from streamkeep.serializers import Serializer
-from streamkeep.tables.columns import Columns, Field, Sample, fitting_type, parse_object
+from streamkeep.datatypes.arrow_values import arrow_array
+from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
+from streamkeep.datatypes.declarations import JSON, MAX_DECIMAL_DIGITS, NULL, TEXT, ColumnType, decimal_type
+from streamkeep.datatypes.inference import type_of
+from streamkeep.datatypes.values import decode_leniently, excerpt
+from streamkeep.tables.columns import BINARY, Columns, Field, Sample
+from streamkeep.tables.formats import Formats, Types, as_bytes
+from streamkeep.tables.notices import MAX_NAMED, Notice, missed_notice
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -39,9 +42,13 @@ TOMBSTONE = pa.field("\x1ftombstone", pa.bool_())
 of loading the much larger value column to test for null.
 """
 
+STORED_KEY = pa.field("\x1fkey", pa.binary())
+"""A hidden column with the key's bytes, by which compaction tells keys apart however `_key` is read."""
+
+_ISO_TYPES = ("date", "timestamp", "local_timestamp")
+"""The types whose usual text Arrow parses, much faster than Python and as strictly."""
 _NATIVE_TYPES = {"text": {str, NoneType}, "integer": {int, NoneType}, "boolean": {bool, NoneType}}
 _UNSUPPORTED_IN_STRUCTS = re.compile(r'["\\\x00-\x1f]')
-_UNKNOWN = "unknown"
 _PARSE_ERRORS = (ValueError, msgspec.DecodeError, RecursionError, ArithmeticError)
 
 
@@ -80,26 +87,25 @@ class ColumnError(ValueError):
 
 class Decoder:
     """Converts batches of records to Arrow. `columns` describes the whole table, and `schema` selects the
-    columns to produce.
+    columns to produce. With `is_whole`, the reader expects whole records, so fields that have no column are
+    looked for and reported.
     """
 
-    def __init__(
-        self, columns: Columns, schema: pa.Schema, on_error: OnError, serializer: Serializer[Any] | None
-    ) -> None:
+    def __init__(self, columns: Columns, schema: pa.Schema, on_error: OnError, *, is_whole: bool = False) -> None:
         self.records_nulled = 0
         """The number of records so far with a field that did not fit its column and was read as null."""
         self.first_error: ColumnError | None = None
-        self._schema = schema
-        self._on_error = on_error
-        self._serializer = serializer
+        self._schema, self._on_error, self._is_whole = schema, on_error, is_whole
+        self._formats, self._key = columns.formats, columns.key
         self._fields = {name: columns.fields[name] for name in schema.names if name in columns.fields}
-        self._names = [field.name for field in self._fields.values()]
+        self._names = [field.name for field in (columns.fields if is_whole else self._fields).values()]
         self._attributes = {name: f"field{number}" for number, name in enumerate(self._names)}
         has_fast_path = not any(map(_UNSUPPORTED_IN_STRUCTS.search, self._names))
         self._row = msgspec.defstruct(
             "Row",
             [(attribute, Any, None) for attribute in self._attributes.values()],
             rename={attribute: name for name, attribute in self._attributes.items() if has_fast_path},
+            forbid_unknown_fields=is_whole,
             gc=False,
         )
         fast = msgspec.json.Decoder(self._row, float_hook=Decimal)
@@ -108,22 +114,25 @@ class Decoder:
         """The rows of the current batches that do not fit their columns. Each maps to the field's name, the
         reason, and a column type that would hold the value.
         """
+        self._missed: dict[str, str] = {}
+        """The first fields that had no column, each with a type for it, and the paths of missed members."""
+        self._incomplete: dict[str, str] = {}
+        """The declarations that would read the fields whose members were missed."""
+        self._topic = ""
 
     def decode(self, batches: Sequence[Batch]) -> pa.RecordBatch:
         """Return one row for each record. Raises ColumnError, unless `on_error` is "null"."""
-        self._errors = {}
+        self._errors, self._topic = {}, batches[0].topic if batches else self._topic
         values = list(chain.from_iterable(batch.values for batch in batches))
-        if (serializer := self._serializer) and (self._fields or "_value" in self._schema.names):
-            data = self._each(values, lambda raw: as_bytes(serializer.decode(raw)), "", serializer.name)
-        else:
-            data = values
-        rows = self._rows(data) if self._fields else []
+        rows = self._rows(values) if self._fields or self._is_whole else []
         arrays = []
         for column in self._schema:
-            if column.name in self._fields:
-                arrays.append(self._field_array(self._fields[column.name], rows))
-            elif column.name in ("_key", "_value"):
-                arrays.append(self._bytes_array(column, keys_of(batches) if column.name == "_key" else data))
+            if field := self._fields.get(column.name):
+                arrays.append(self._array(field, list(map(attrgetter(self._attributes[field.name]), rows))))
+            elif column.name == "_key":
+                arrays.append(self._key_array(keys_of(batches)))
+            elif column.name == "_value":
+                arrays.append(self._bytes_array(column, self._value_bytes(values)))
             else:
                 items = chain.from_iterable(map(_METADATA[column.name], batches))
                 arrays.append(pa.array(list(items), column.type))
@@ -131,43 +140,86 @@ class Decoder:
             self._report(batches)
         return pa.record_batch(arrays, schema=self._schema)
 
-    def warn_of_nulls(self) -> None:
-        """Log a warning with the number of records whose values did not match their column types and were
-        replaced by nulls, if there were any.
-        """
+    def notices(self) -> list[Notice]:
+        """Return what the rows so far lack: values that were read as null, and fields without a column."""
+        notices = []
         if self.records_nulled and self.first_error:
-            _logger.warning(
-                "%d of the records did not fit their columns and were read with nulls; "
-                "the first mismatch is in %s",
-                self.records_nulled,
-                self.first_error.problem,
+            notices.append(
+                Notice(
+                    f"{self.records_nulled} of the records did not fit their columns and were read with "
+                    f"nulls; the first mismatch is in {self.first_error.problem}"
+                )
             )
+        if self._missed:
+            notice = missed_notice(self._topic, self._missed)
+            notices.append(Notice(notice.problem, {**notice.columns, **self._incomplete}))
+        return notices
 
     def _rows(self, values: list[bytes | None]) -> list[Any]:
         parse, nulls = self._parse_fast, self._row()
-        with suppress(*_PARSE_ERRORS):
-            return [nulls if value is None else parse(value) for value in values]
-        return [nulls if row is None else row for row in self._each(values, self._parse, "", "a JSON object")]
+        if self._formats.are_json(values):
+            with suppress(*_PARSE_ERRORS):
+                return [nulls if value is None else parse(value) for value in values]
+        if not self._fields:  # No column depends on the values, so they need not be objects.
+            for value in filter(None, values):
+                with suppress(*CONVERSION_ERRORS):
+                    self._parse(value)
+            return []
+        wanted = self._formats.values.name if self._formats.values else "a JSON object"
+        return [nulls if row is None else row for row in self._each(values, self._parse, "", wanted)]
 
     def _parse(self, value: bytes) -> Any:
-        return self._row(*map(parse_object(value).get, self._names))
+        _, fields = self._formats.fields(value)
+        if self._is_whole and len(self._missed) <= MAX_NAMED and not fields.keys() <= self._attributes.keys():
+            for name, item in fields.items():
+                if name not in self._attributes and name not in self._missed and item is not None:
+                    self._missed[name] = str(self._fitting_type(item))
+        return self._row(*map(fields.get, self._names))
 
-    def _field_array(self, field: Field, rows: list[Any]) -> pa.Array:
-        values = list(map(attrgetter(self._attributes[field.name]), rows))
-        if set(map(type, values)) <= _NATIVE_TYPES.get(field.type, set()):
-            with suppress(OverflowError):
+    def _note_missed_member(self, field: str, path: str) -> None:
+        if len(self._missed) <= MAX_NAMED:
+            self._missed[path], self._incomplete[field] = "", str(JSON)
+
+    def _array(self, field: Field, values: list[Any]) -> pa.Array:
+        kind, python_types = field.type.kind, set(map(type, values))
+        with suppress(OverflowError, pa.ArrowInvalid):
+            if python_types <= _NATIVE_TYPES.get(kind, set()):
                 return pa.array(values, field.arrow_type)
-        wanted = _UNKNOWN if field.is_unknown else field.type
-        return pa.array(self._each(values, field.converter(), field.name, wanted), field.arrow_type)
+            if kind in _ISO_TYPES and python_types <= _NATIVE_TYPES["text"]:
+                return pa.array(values, pa.string()).cast(field.arrow_type)
+        conversion = Conversion(field.origin, on_unknown=partial(self._note_missed_member, field.name))
+        converted = self._each(values, conversion.to(field.type, field.name), field.name, field.type)
+        return arrow_array(converted, field.type, in_table=True)
+
+    def _key_array(self, keys: list[bytes | None]) -> pa.Array:
+        key_type = self._key.type
+        if key_type == BINARY or (key_type == TEXT and self._formats.keys is None):
+            return self._bytes_array(self._schema.field("_key"), keys)
+
+        def read(key: bytes) -> Any:
+            column_type, value = self._formats.key(key)
+            if column_type is not None:
+                return value
+            is_json = key_type.children or key_type.kind in ("json", "boolean")
+            return decode_leniently(value) if is_json else value.decode()
+
+        return self._array(self._key, self._each(keys, read, "_key", key_type))
+
+    def _value_bytes(self, values: list[bytes | None]) -> list[bytes | None]:
+        if self._formats.values is None or self._formats.are_json(values):
+            return values
+        return self._each(values, self._formats.value_bytes, "", self._formats.values.name)
 
     def _bytes_array(self, column: pa.Field, values: list[bytes | None]) -> pa.Array:
         with suppress(pa.ArrowInvalid):
             return pa.array(values, pa.binary()).cast(column.type)
         return pa.array(self._each(values, bytes.decode, column.name, "UTF-8 text"), column.type)
 
-    def _each(self, values: list[Any], convert: Callable[[Any], Any], field: str, wanted: str) -> list[Any]:
+    def _each(
+        self, values: list[Any], convert: Callable[[Any], Any], field: str, wanted: ColumnType | str
+    ) -> list[Any]:
         """Apply `convert` to the values that are not None. A value that cannot be converted becomes None, and
-        is recorded as an error in `field`. `wanted` names the expected type, for the error message.
+        is recorded as an error in `field`. `wanted` is the expected type, for the error message.
         """
         converted: list[Any] = []
         for value in values:
@@ -175,11 +227,31 @@ class Decoder:
                 converted.append(None if value is None else convert(value))
             except (*CONVERSION_ERRORS, RecursionError) as error:
                 if len(converted) not in self._errors:
-                    is_numeric = wanted in (_UNKNOWN, "integer", "double") or wanted.startswith("decimal")
-                    fitting = fitting_type(value) if is_numeric and type(value) in (int, Decimal) else "text"
-                    self._errors[len(converted)] = field, _reason(field, value, wanted, error), fitting
+                    reason = _reason(field, value, wanted, error)
+                    self._errors[len(converted)] = field, reason, str(self._replacement(wanted, value))
                 converted.append(None)
         return converted
+
+    def _replacement(self, wanted: ColumnType | str, value: Any) -> ColumnType:
+        """Return a type to declare instead of `wanted`, so that `value` and the other values fit."""
+        if isinstance(wanted, str):
+            return TEXT
+        if wanted.children:
+            return JSON
+        if wanted.size and value in ("NaN", "Infinity", "-Infinity"):
+            return ColumnType("double")
+        if wanted.size and isinstance(value, str):
+            with suppress(ArithmeticError):
+                return _holding(Decimal(value), exact=True)
+        if wanted.kind in ("null", "integer", "double", "float", "decimal") and type(value) in (int, Decimal):
+            return _holding(value, exact=wanted.size is not None)
+        fitting = self._fitting_type(value)
+        return fitting if fitting.kind == f"{wanted.kind}_ns" else TEXT
+
+    def _fitting_type(self, value: Any) -> ColumnType:
+        if isinstance(value, dict | list):
+            return JSON
+        return _holding(value, exact=False) if type(value) in (int, Decimal) else type_of(value)
 
     def _report(self, batches: Sequence[Batch]) -> None:
         row = min(self._errors)
@@ -195,14 +267,27 @@ class Decoder:
         self.records_nulled += len(self._errors)
 
 
-def _reason(field: str, value: Any, wanted: str, error: Exception) -> str:
+def _holding(number: Any, *, exact: bool) -> ColumnType:
+    """Return a type that holds a number without loss, with text as the last resort. `exact` rules out double."""
+    try:
+        column_type = type_of(number)
+        if exact:
+            column_type = decimal_type(MAX_DECIMAL_DIGITS, max(0, -int(Decimal(number).as_tuple().exponent)))
+        Conversion("declared").to(column_type)(number)
+    except (*CONVERSION_ERRORS, KeyError):
+        return TEXT
+    return column_type
+
+
+def _reason(field: str, value: Any, wanted: ColumnType | str, error: Exception) -> str:
     shown = excerpt(value[:100].decode(errors="backslashreplace") if isinstance(value, bytes) else value)
     if not field:
         return f"the value {shown} cannot be read as {wanted} ({error})"
-    if wanted == _UNKNOWN:
+    if wanted == NULL:
         return f"field {excerpt(field)} is the number {shown}, but it had only nulls in the sample"
-    detail = f" ({error})" if wanted in ("timestamp", "date") else ""
+    has_detail = isinstance(wanted, ColumnType) and re.search("time|date|<", str(wanted))
     kind = "the string " if isinstance(value, str) else ""
+    detail = f" ({error})" if has_detail else ""
     return f"field {excerpt(field)} is {kind}{shown}, which does not fit the type {wanted}{detail}"
 
 
@@ -211,6 +296,7 @@ _METADATA: dict[str, Callable[[Batch], Iterable[Any]]] = {
     "_offset": attrgetter("offsets"),
     "_timestamp": attrgetter("timestamps_ms"),
     "_headers": lambda batch: (list(batch.headers.get(index, ())) for index in range(len(batch))),
+    STORED_KEY.name: lambda batch: keys_of([batch]),
     TOMBSTONE.name: lambda batch: (value is None for value in batch.values),
 }
 
@@ -218,24 +304,6 @@ _METADATA: dict[str, Callable[[Batch], Iterable[Any]]] = {
 def keys_of(batches: Iterable[Batch]) -> list[Any]:
     """Return the key of each record, or None where it has none."""
     return list(chain.from_iterable(batch.keys or repeat(None, len(batch)) for batch in batches))
-
-
-def as_bytes(value: Any) -> bytes | None:
-    """Return a deserialized key or value as bytes: text as UTF-8, and objects as JSON."""
-    if value is None or isinstance(value, bytes):
-        return value
-    if isinstance(value, str):
-        return value.encode()
-    if isinstance(value, Message):
-        value = MessageToDict(
-            value,
-            always_print_fields_with_no_presence=True,
-            preserving_proto_field_name=True,
-            unquote_int64_if_possible=True,
-        )
-    elif hasattr(value, "model_dump_json"):
-        return str(value.model_dump_json()).encode()
-    return encode(value)
 
 
 def check_on_error(on_error: str) -> None:
@@ -247,6 +315,7 @@ def to_arrow(
     batches: ConsumedBatch[Any, Any] | Iterable[ConsumedBatch[Any, Any]],
     *,
     columns: Mapping[str, str] | None = None,
+    types: Types = "basic",
     on_error: OnError = "raise",
 ) -> pa.RecordBatch:
     """Convert one or more of a consumer's batches to Arrow. It does no I/O, so asyncio programs can call it.
@@ -256,14 +325,15 @@ def to_arrow(
     the consumer has deserialized are converted to JSON. Raises ColumnError.
     """
     check_on_error(on_error)
-    sample = Sample(columns)
+    sample = Sample(columns, Formats(types))
     raw = [_serialized(batch) for batch in ([batches] if isinstance(batches, ConsumedBatch) else batches)]
     for batch in raw:
-        sample.add(batch.keys or (), batch.values)
+        sample.add(batch.keys or (), batch.values, batch.headers.values())
     inferred = sample.columns()
-    decoder = Decoder(inferred, inferred.schema, on_error, None)
+    decoder = Decoder(inferred, inferred.schema, on_error, is_whole=True)
     result = decoder.decode(raw)
-    decoder.warn_of_nulls()
+    for notice in decoder.notices():
+        _logger.warning("%s", notice)
     return result
 
 

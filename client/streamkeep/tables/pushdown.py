@@ -8,6 +8,7 @@ batch.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
@@ -41,6 +42,10 @@ class Predicate:
         except pa.ArrowInvalid:
             return True
         return False
+
+    def orders(self, column: str) -> bool:
+        """Return whether the filter compares `column` with a bound, as in `column >= "a"`."""
+        return re.search(rf"\({re.escape(column)} [<>]", str(self.expression)) is not None
 
     def allows_partition(self, partition: int) -> bool:
         """Return False if no record of the partition can match."""

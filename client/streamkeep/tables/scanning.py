@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import threading
-from collections import Counter
-from collections.abc import Callable, Generator, Mapping
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Generator, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 
@@ -63,6 +63,46 @@ class HeldRecords:
                 yield [part]
 
 
+class _Tail:
+    """Collects the newest records of an offset range, up to `room_bytes`.
+
+    A consumer reads only forwards, so the range is read in windows, from the last to the first. Each is
+    as long as the room allows if its records are like those read before; `head` gives the first estimate.
+    """
+
+    def __init__(self, offsets: range, room_bytes: int, head: list[ConsumedBatch]) -> None:
+        self.batches: list[ConsumedBatch] = []
+        self._unread, self._room_bytes = offsets, room_bytes
+        self._record_bytes = _mean_bytes(head)
+        self._window: deque[ConsumedBatch] = deque()
+
+    def next_window(self) -> range:
+        """Return the offsets to read next, which are none once the range is read or the room is used."""
+        if self._window:
+            self._record_bytes = _mean_bytes(self._window)
+            self.batches += self._window
+            self._window.clear()
+        count = self._room_bytes // self._record_bytes + 1 if self._room_bytes > 0 else 0
+        split = max(0, len(self._unread) - count)
+        self._unread, window = self._unread[:split], self._unread[split:]
+        return window
+
+    def add(self, batch: ConsumedBatch) -> None:
+        """Add the window's next records. If they exceed the room, its oldest are dropped."""
+        self._window.append(batch)
+        self._room_bytes -= _value_bytes(batch)
+        while len(self._window) > 1 and self._room_bytes + _value_bytes(self._window[0]) <= 0:
+            self._room_bytes += _value_bytes(self._window.popleft())
+
+
+def _value_bytes(batch: ConsumedBatch) -> int:
+    return sum(map(len, filter(None, batch.values)))
+
+
+def _mean_bytes(batches: Collection[ConsumedBatch]) -> int:
+    return sum(map(_value_bytes, batches)) // sum(map(len, batches)) + 1
+
+
 class RangeReader:
     """Reads the committed records in given offset ranges, without a consumer group. Each read has its own
     consumer, so several reads may run concurrently.
@@ -110,7 +150,7 @@ class RangeReader:
         with closing(self.read(client, ranges, buffer_bytes=_SAMPLE_BUFFER_BYTES)) as arrivals:
             for batches in arrivals:
                 held += batches
-                size_bytes += sum(len(value or b"") for batch in batches for value in batch.values)
+                size_bytes += sum(map(_value_bytes, batches))
                 if size_bytes > SAMPLE_BYTES:
                     return None, sum(map(len, held))
         held.sort(key=lambda batch: (batch.partition, batch.offsets[0]))
@@ -125,10 +165,18 @@ class RangeReader:
         batches = self._first_records(client, ranges, share_bytes)
         reached = {batch.topic_partition: batch.offsets[-1] + 1 for batch in batches}
         tails = {
-            partition: range(max(offset, ranges[partition].stop - SAMPLE_RECORDS), ranges[partition].stop)
+            partition: _Tail(
+                range(max(offset, ranges[partition].stop - SAMPLE_RECORDS), ranges[partition].stop),
+                share_bytes,
+                [batch for batch in batches if batch.topic_partition == partition],
+            )
             for partition, offset in reached.items()
         }
-        batches += self._first_records(client, tails, share_bytes)
+        while windows := {each: window for each, tail in tails.items() if (window := tail.next_window())}:
+            for arrived in self.read(client, windows, buffer_bytes=_SAMPLE_BUFFER_BYTES):
+                for batch in arrived:
+                    tails[batch.topic_partition].add(batch)
+        batches += [batch for tail in tails.values() for batch in tail.batches]
         return sorted(batches, key=lambda batch: (batch.partition, batch.offsets[0]))
 
     def _first_records(self, client: Client, ranges: Ranges, share_bytes: int) -> list[ConsumedBatch]:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from decimal import Decimal
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 import pyarrow as pa
@@ -16,22 +15,22 @@ import pyarrow.compute as pc
 
 import streamkeep
 from streamkeep import blocking
-from streamkeep.datatypes.arrow_values import json_values
+from streamkeep.datatypes.arrow_values import arrow_array, column_types, json_values, plain, raw_json
+from streamkeep.datatypes.columns import CONVERSION_ERRORS, Conversion
+from streamkeep.datatypes.declarations import JSON, TYPES_HEADER, ColumnType, parse_type, types_header
+from streamkeep.datatypes.inference import is_evident
 from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, read_instant
-from streamkeep.datatypes.values import encode, excerpt, key_of
+from streamkeep.datatypes.values import decode, encode, excerpt, key_of
 from streamkeep.tables.columns import HEADERS, RECORD_COLUMNS
-from streamkeep.tables.decoding import as_bytes
+from streamkeep.tables.formats import as_bytes
+from streamkeep.tables.frames import UNNAMED_INDEX, ArrowStream, arrow_reader
 from streamkeep.tables.topic_table import TopicTable
+from streamkeep_common.client_log import get_logger
+
+_logger = get_logger(__name__)
 
 _CHUNK_ROWS = 16_384
-_UNNAMED_INDEX = re.compile(r"__index_level_\d+__")
-"""The column that pandas adds for an index without a name, which a filtered DataFrame has."""
-
-
-class ArrowStream(Protocol):
-    """Anything with Arrow's stream interface, such as a DataFrame, a pyarrow table or a DuckDB relation."""
-
-    def __arrow_c_stream__(self, requested_schema: Any = None) -> Any: ...
+_COPIED = ("_key", "_value", "_timestamp", "_headers")
 
 
 def send_table(
@@ -41,6 +40,7 @@ def send_table(
     *,
     key: str | Sequence[str] | None = None,
     timestamp: str | None = None,
+    columns: Mapping[str, str] | None = None,
 ) -> int:
     """Send each row as a JSON object, wait until all are acknowledged, and return their number.
 
@@ -51,15 +51,19 @@ def send_table(
     ISO 8601, NaN becomes null, and decimals keep their digits. The values of a `TopicTable` are sent
     unchanged, so they keep the fields that have no column.
 
-    The producer must not have serializers. Raises ValueError for a row that cannot be sent, and the error of
-    the first delivery that fails. Earlier rows may have been stored by then; pass a transaction to send all
-    or none.
+    The columns' types are published in the header `streamkeep.types`. `columns` declares other types, as for
+    `TopicTable`, and the values are converted to them. Text that is declared as "json" is sent as the JSON
+    that it holds, and a column that is declared as "double" keeps its NaN.
+
+    The producer must not have serializers. Raises ValueError for a column or row that cannot be sent, and the
+    error of the first delivery that fails. Earlier rows may have been stored by then; pass a transaction to
+    send all or none.
     """
     if isinstance(producer, streamkeep.Producer | streamkeep.Transaction):  # type: ignore[unreachable]
         raise TypeError(
             "send_table takes a blocking producer; with asyncio, use `await send_table_async(...)`"
         )
-    encoder, pending = _Encoder(table, key, timestamp), None
+    encoder, pending = _Encoder(table, key, timestamp, columns), None
     with encoder.noting_progress():
         while chunk := encoder.next_chunk():
             deliveries = producer.send_many(topic, chunk.values, **chunk.options)
@@ -79,11 +83,12 @@ async def send_table_async(
     *,
     key: str | Sequence[str] | None = None,
     timestamp: str | None = None,
+    columns: Mapping[str, str] | None = None,
 ) -> int:
     """Like `send_table`, for an asyncio producer. The table is read and encoded in another thread."""
     if isinstance(producer, blocking.Producer | blocking.Transaction):  # type: ignore[unreachable]
         raise TypeError("send_table_async takes an asyncio producer; with a blocking one, use send_table")
-    encoder, pending = await asyncio.to_thread(_Encoder, table, key, timestamp), None
+    encoder, pending = await asyncio.to_thread(_Encoder, table, key, timestamp, columns), None
     with encoder.noting_progress():
         while chunk := await asyncio.to_thread(encoder.next_chunk):
             deliveries = await producer.send_many(topic, chunk.values, **chunk.options)
@@ -107,24 +112,34 @@ class _Chunk:
 class _Encoder:
     """Reads a table and encodes it a chunk at a time."""
 
-    def __init__(self, table: ArrowStream, key: str | Sequence[str] | None, timestamp: str | None) -> None:
-        reader = _reader(table)
+    def __init__(
+        self,
+        table: ArrowStream,
+        key: str | Sequence[str] | None,
+        timestamp: str | None,
+        columns: Mapping[str, str] | None,
+    ) -> None:
+        if not isinstance(columns, Mapping | None):
+            raise TypeError("columns takes a mapping from names to types, such as {'address': 'json'}")
+        declared = {name: parse_type(each) for name, each in (columns or {}).items()}
+        reader, implied = (table, {}) if isinstance(table, TopicTable) else arrow_reader(table)
         names = reader.schema.names
         self.rows_sent = 0
+        self._declared = implied | {name: each for name, each in declared.items() if name not in RECORD_COLUMNS}
         self._key = (key,) if isinstance(key, str) else tuple(key or ())
         if key is None and "_key" in names:
             self._key = ("_key",)
         self._timestamp = "_timestamp" if timestamp is None and "_timestamp" in names else timestamp
-        if len(set(names)) < len(names):
-            raise ValueError(f"two columns have the same name, among {excerpt(', '.join(names))}")
-        for name in (*self._key, self._timestamp):
-            if name is not None and name not in names:
-                raise ValueError(f"the table has no column {name!r}; it has {excerpt(', '.join(names))}")
-        self._fields = [
-            name for name in names if name not in RECORD_COLUMNS and not _UNNAMED_INDEX.match(name)
-        ]
-        if isinstance(table, TopicTable):  # Send `_value`, because it may have fields that lack a column.
-            self._fields = []
+        used = [name for name in (*self._key, self._timestamp, *self._declared) if name is not None]
+        _check_names(names, used)
+        self._fields = [name for name in names if name not in RECORD_COLUMNS and not UNNAMED_INDEX.match(name)]
+        self._types = column_types(reader.schema) | self._declared
+        self._nulled: set[str] = set()
+        """The columns in which a NaN has been sent as null."""
+        if isinstance(reader, TopicTable):  # Send `_value`, because it may have fields that lack a column.
+            if self._declared:
+                raise ValueError("a TopicTable is sent unchanged; to apply columns, send its to_arrow()")
+            self._fields, reader = [], reader.batches(list(dict.fromkeys([*_COPIED, *used])))
         if not self._fields and "_value" not in names:
             raise ValueError("the table has no columns to send")
         self._batches = (
@@ -145,12 +160,59 @@ class _Encoder:
         if (batch := next(self._batches, None)) is None:
             return None
         options: dict[str, Any] = {"keys": self._keys(batch), "timestamps_ms": self._timestamps_ms(batch)}
+        columns = {name: self._column(batch, name) for name in self._fields}
+        return _Chunk(self._values(batch, columns), options | {"headers": self._headers(batch, columns)})
+
+    def _headers(self, batch: pa.RecordBatch, columns: dict[str, list[Any]]) -> list[Any] | None:
+        """Return each row's headers, with the types of the fields.
+
+        Headers cost every reader time, so most rows name only the types that their values do not show, and
+        have no such header if there are none. The first and the last row name all types, for the columns
+        that are mostly null.
+        """
+        own: list[Any] = [()] * len(batch)
         if "_headers" in batch.schema.names:
             rows = batch["_headers"].cast(HEADERS).to_pylist()
-            options["headers"] = [[(each["name"], each["value"]) for each in row or ()] for row in rows]
-        return _Chunk(self._values(batch), options)
+            own = [[(each["name"], each["value"]) for each in row or ()] for row in rows]
+            if not columns:
+                return own
+            own = [[each for each in row if each[0] != TYPES_HEADER] for row in own]
+        types = {name: self._types[name] for name in columns if self._types[name].kind != "any"}
+        if not types:
+            return own
+        hidden = {name: each for name, each in types.items() if not is_evident(each, columns[name])}
+        usual, complete = [types_header(hidden)] if hidden else [], [types_header(types)]
+        ends = (0, len(own) - 1)
+        return [[*row, *(complete if index in ends else usual)] or None for index, row in enumerate(own)]
 
-    def _values(self, batch: pa.RecordBatch) -> list[bytes | None]:
+    def _column(self, batch: pa.RecordBatch, name: str) -> list[Any]:
+        """Return a column's values for JSON. Raises ValueError, which names the first row that has none."""
+        array = plain(batch[name])
+        try:
+            return self._json_values(name, array)
+        except CONVERSION_ERRORS:
+            for index in range(len(array)):
+                try:
+                    self._json_values(name, array.slice(index, 1))
+                except CONVERSION_ERRORS as error:
+                    declared = f" as {self._declared[name]}" if name in self._declared else ""
+                    row = self.rows_sent + index
+                    raise ValueError(f"row {row}: column {name!r} cannot be sent{declared}: {error}") from None
+            raise
+
+    def _json_values(self, name: str, array: pa.Array) -> list[Any]:
+        if name in self._declared:
+            return _converted(json_values(array), self._declared[name], is_json=array.type == pa.json_())
+        if pa.types.is_floating(array.type):
+            array = array.cast(pa.float64())
+            if pc.any(is_nan := pc.is_nan(array)).as_py():
+                array = pc.if_else(is_nan, None, array)
+                if name not in self._nulled:
+                    self._nulled.add(name)
+                    _logger.warning("NaN in column %r is sent as null; declare it as 'double' to keep it", name)
+        return json_values(array)
+
+    def _values(self, batch: pa.RecordBatch, columns: dict[str, list[Any]]) -> list[bytes | None]:
         """Encode each row's fields as a JSON record value.
 
         Two special cases allow a topic that was read as a table to be copied to another topic. A
@@ -158,9 +220,8 @@ class _Encoder:
         fields are all null becomes a tombstone.
         """
         if not self._fields:
-            return list(map(as_bytes, _column(batch, "_value")))
-        columns = [_column(batch, name) for name in self._fields]
-        rows = [dict(zip(self._fields, row, strict=True)) for row in zip(*columns, strict=True)]
+            return list(map(as_bytes, self._column(batch, "_value")))
+        rows = [dict(zip(self._fields, row, strict=True)) for row in zip(*columns.values(), strict=True)]
         try:
             values: list[bytes | None] = list(map(encode, rows))
         except (TypeError, msgspec.EncodeError):
@@ -183,7 +244,7 @@ class _Encoder:
     def _keys(self, batch: pa.RecordBatch) -> list[bytes | None] | None:
         if not self._key:
             return None
-        rows = zip(*(_column(batch, name) for name in self._key), strict=True)
+        rows = zip(*(self._column(batch, name) for name in self._key), strict=True)
         return [
             row[0]
             if len(row) == 1 and isinstance(row[0], bytes)
@@ -199,7 +260,7 @@ class _Encoder:
             in_ms = column.cast(pa.timestamp("ms", column.type.tz), safe=column.type.unit == "s")
             return list(in_ms.cast(pa.int64()).to_pylist())
         times_ms: list[int] = []
-        for value in _column(batch, self._timestamp):
+        for value in self._column(batch, self._timestamp):
             try:
                 times_ms.append((read_instant(value) - EPOCH) // MILLISECOND)
             except TimeError as error:
@@ -210,55 +271,21 @@ class _Encoder:
         return times_ms
 
 
-def _reader(table: ArrowStream) -> pa.RecordBatchReader:
-    """Return an Arrow reader for the table. Raises ValueError if the table cannot be sent as JSON records
-    without losing or misreading data.
-    """
-    if not hasattr(table, "__arrow_c_stream__"):
-        raise TypeError(f"expected a DataFrame or another Arrow stream, not {type(table).__name__}")
-    _refuse_zoned_times(table)
-    try:
-        reader = pa.RecordBatchReader.from_stream(table)
-    except pa.ArrowInvalid as error:
-        if "non-struct" not in str(error):
-            raise
-        raise ValueError("expected a table, not a single column; convert a Series with to_frame()") from None
-    for column in reader.schema:
-        if _UNNAMED_INDEX.match(column.name) and not pa.types.is_integer(column.type):
-            raise ValueError(
-                "the DataFrame's index has no name; send it with rename_axis('name'), or leave it out with "
-                "reset_index(drop=True)"
-            )
-        if getattr(column.type, "extension_name", "") == "pandas.period":
-            raise ValueError(
-                f"column {column.name!r} has periods (pandas Period values); convert them to times or to text"
-            )
-    return _with_range_index(reader)
+def _check_names(names: list[str], used: list[str]) -> None:
+    if len(set(names)) < len(names):
+        raise ValueError(f"two columns have the same name, among {excerpt(', '.join(names))}")
+    for name in used:
+        if name not in names:
+            raise ValueError(f"the table has no column {name!r}; it has {excerpt(', '.join(names))}")
 
 
-def _refuse_zoned_times(table: Any) -> None:
-    """Raise ValueError for a DuckDB relation with a TIMETZ, whose zone DuckDB omits from the Arrow stream."""
-    if type(table).__name__ != "DuckDBPyRelation":
-        return
-    for name, column_type in zip(table.columns, table.types, strict=True):
-        if "TIME WITH TIME ZONE" in str(column_type):
-            raise ValueError(
-                f"column {name!r} has TIMETZ values, which would lose their zone; cast them to VARCHAR"
-            )
-
-
-def _with_range_index(reader: pa.RecordBatchReader) -> pa.RecordBatchReader:
-    """Return a reader that includes a DataFrame's named `RangeIndex` as a column. pandas exports such an
-    index only as metadata, so it would otherwise be lost.
-    """
-    indexes = (reader.schema.pandas_metadata or {}).get("index_columns", ())
-    index = next((each for each in indexes if isinstance(each, dict) and each["name"] is not None), None)
-    if index is None or (name := str(index["name"])) in reader.schema.names:
-        return reader
-    table, numbers = reader.read_all(), range(index["start"], index["stop"], index["step"])
-    if len(table) != len(numbers):  # The metadata has outlived a filter; pyarrow ignores it as well.
-        return table.to_reader()
-    return table.append_column(name, pa.array(numbers, pa.int64())).to_reader()
+def _converted(values: list[Any], declared: ColumnType, *, is_json: bool) -> list[Any]:
+    """Convert a column's JSON values to a declared type. Raises one of CONVERSION_ERRORS."""
+    if declared == JSON:
+        return [raw_json(each) if isinstance(each, str) else each for each in values]
+    convert = Conversion("declared").to(declared)
+    parsed = [None if each is None else decode(bytes(each)) for each in values] if is_json else values
+    return json_values(arrow_array([None if each is None else convert(each) for each in parsed], declared))
 
 
 def _without_setting(error: TimeError) -> str:
@@ -266,31 +293,3 @@ def _without_setting(error: TimeError) -> str:
     advises setting `time_format`, which only connectors have.
     """
     return re.sub(r"; set time_format.*", "; convert the column to times", str(error))
-
-
-def _iso_duration(interval: pa.MonthDayNano) -> str:
-    """Format an SQL interval as an ISO 8601 duration. If its months, days and seconds have different signs,
-    each keeps its own sign.
-    """
-    sign = -1 if max(interval) <= 0 and any(interval) else 1
-    months, days, nanoseconds = (sign * part for part in interval)
-    seconds = f"{Decimal(nanoseconds).scaleb(-9).normalize():f}"
-    date = (f"{months}M" if months else "") + (f"{days}D" if days else "")
-    return f"{'-' if sign < 0 else ''}P{date}" + (f"T{seconds}S" if nanoseconds or not date else "")
-
-
-def _column(batch: pa.RecordBatch, name: str) -> list[Any]:
-    array = batch[name]
-    if pa.types.is_dictionary(array.type) and pa.types.is_temporal(array.type.value_type):
-        array = array.dictionary_decode()
-    if pa.types.is_floating(array.type):
-        array = array.cast(pa.float64())
-        array = pc.if_else(pc.is_nan(array), None, array)
-    if pa.types.is_duration(array.type):  # With pandas, nanoseconds would become a type that msgspec rejects.
-        try:
-            array = array.cast(pa.duration("us"))
-        except pa.ArrowInvalid:
-            raise ValueError(f"column {name!r} has a duration that microseconds cannot represent") from None
-    if pa.types.is_interval(array.type):
-        return [None if each is None else _iso_duration(each) for each in array.to_pylist()]
-    return json_values(array)

@@ -6,9 +6,8 @@ from __future__ import annotations
 
 import tempfile
 import threading
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, nullcontext, suppress
-from copy import deepcopy
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, nullcontext
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -17,14 +16,16 @@ import pyarrow as pa
 
 from streamkeep.blocking import Admin, Client, Consumer
 from streamkeep.consumer.records import ConsumedBatch
-from streamkeep.datatypes.columns import CONVERSION_ERRORS
 from streamkeep.datatypes.times import EPOCH, MILLISECOND
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import Serializer
-from streamkeep.tables.columns import Sample
-from streamkeep.tables.decoding import TOMBSTONE, Decoder, OnError, as_bytes, check_on_error
+from streamkeep.tables.columns import Columns, Field, Sample
+from streamkeep.tables.decoding import STORED_KEY, TOMBSTONE, Decoder, OnError, check_on_error
+from streamkeep.tables.formats import Formats, Types
+from streamkeep.tables.notices import Notice, OnNotice, withheld_notice
 from streamkeep.tables.scanning import SAMPLE_RECORDS, HeldRecords, RangeReader, Ranges, ScanStats
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import UnknownPartitionError, UnknownTopicError
 from streamkeep_common.seams.real.clock import RealClock
 
@@ -34,18 +35,25 @@ if TYPE_CHECKING:
 
     from streamkeep.tables.pushdown import Predicate
 
+_logger = get_logger(__name__)
+
 _LATEST_BATCH_ROWS = 16_384
 
 
 class TopicTable:
     """The committed records of a topic as an Arrow stream, for pandas, Polars, DuckDB and pyarrow.
 
-    The columns are the fields of the records' JSON objects, followed by `_partition`, `_offset`,
-    `_timestamp`, `_key`, `_value` and `_headers`. Types are inferred from the first and last 500 records of
-    each partition. `columns` overrides them or adds fields: it maps names to "text", "integer", "double",
-    "boolean", "date", "timestamp", "json" or "decimal(P,S)", and `_key` and `_value` to "text" or "binary". A
-    record that does not fit raises ColumnError. With `on_error="null"`, the value becomes null, and a warning
-    counts such records. `value_serializer` decodes values that are not JSON.
+    The columns are the fields of the records' values, followed by `_partition`, `_offset`, `_timestamp`,
+    `_key`, `_value` and `_headers`. Fields are found in the first and last 500 records of each partition.
+    With `types="basic"`, each is inferred as a number, a boolean or text. With `types="full"`, it has the
+    type in its schema, or else the type that its writer published, or else an inferred one, which may also be
+    a time, a UUID, a list or a struct. `columns` overrides types or adds fields: it maps names to types such
+    as "text", "integer", "double", "timestamp", "json", "decimal(10,2)" or "list<text>". It may name `_key`
+    too, and `_value` as "text" or "binary". `key_serializer` and `value_serializer` decode what is not JSON.
+
+    A record that does not fit raises ColumnError. With `on_error="null"`, the value becomes null. A read
+    warns of such values, of fields that the sample missed, and of records behind an open transaction. It
+    passes each warning to `on_notice` as a `Notice`, possibly in another thread, or else logs it.
 
     The table covers `partitions` (default: all) from the first record at or after `since`, and stops before
     the first record at or after `until`. Both take a datetime with a time zone, a timedelta before now, or
@@ -73,8 +81,11 @@ class TopicTable:
         until: datetime | timedelta | int | None = None,
         latest: bool | None = None,
         columns: Mapping[str, str] | None = None,
+        types: Types = "basic",
+        key_serializer: Serializer[Any] | None = None,
         value_serializer: Serializer[Any] | None = None,
         on_error: OnError = "raise",
+        on_notice: OnNotice | None = None,
         expected_filter: Expression | None = None,
         cancel: threading.Event | None = None,
         request_timeout_ms: int = 30_000,
@@ -83,9 +94,11 @@ class TopicTable:
         client_id: str = "",
     ) -> None:
         check_on_error(on_error)
-        sample, (since_ms, until_ms) = Sample(columns), _time_range(since, until)
+        new_sample = partial(Sample, columns, Formats(types, key_serializer, value_serializer))
+        new_sample()
+        since_ms, until_ms = _time_range(since, until)
         self._connect = partial(_connected, bootstrap, request_timeout_ms, tls, credentials, client_id)
-        self._topic, self._on_error, self._serializer = topic, on_error, value_serializer
+        self._topic, self._on_error, self._on_notice = topic, on_error, on_notice
         self._reader = RangeReader(request_timeout_ms, cancel)
         self._stats, self._stats_lock = ScanStats(), threading.Lock()
         self._failure: Exception | None = None
@@ -94,15 +107,13 @@ class TopicTable:
         with self._connect() as client, Admin(client, request_timeout_ms=request_timeout_ms) as admin:
             info = admin.describe_topic(topic)
             self._topic_id = info.topic_id
-            is_compacted = any(
-                each.name == "cleanup_policy" and "compact" in each.value for each in info.settings
-            )
+            is_compacted = any(it.name == "cleanup_policy" and "compact" in it.value for it in info.settings)
             self._is_latest = is_compacted if latest is None else latest
             self._may_lose_values = is_compacted and until is None
             chosen = _chosen(topic, len(info.partitions), partitions)
-            self._ranges = _offset_ranges(client, chosen, since_ms, until_ms)
+            self._ranges, self._withheld = _committed_ranges(client, chosen, since_ms, until_ms)
             short = None if self._is_latest else self._short_ranges(client, expected_filter, since_ms)
-            self._columns = self._sample(client, sample, short).columns()
+            self._columns = self._sample(client, new_sample, short).columns()
 
     def __repr__(self) -> str:
         return f"<TopicTable {self._topic}: {', '.join(self.schema.names)}>"
@@ -135,12 +146,15 @@ class TopicTable:
         reader = pa.RecordBatchReader.from_batches(self.schema, self.batches())
         return reader.__arrow_c_stream__(requested_schema)
 
-    def batches(self) -> Iterator[pa.RecordBatch]:
-        """Read the table a few thousand rows at a time. Each partition's rows are in offset order, unless the
-        table was opened with `latest` (one row for each key). Partitions are interleaved in no particular
-        way.
+    def batches(self, columns: Sequence[str] | None = None) -> Iterator[pa.RecordBatch]:
+        """Read the table, or only the named `columns`, a few thousand rows at a time. Each partition's rows
+        are in offset order, unless the table was opened with `latest` (one row for each key). Partitions are
+        interleaved in no particular way.
         """
-        return self._latest_batches() if self._is_latest else self._scan(self.schema, None)
+        schema = self.schema if columns is None else pa.schema(map(self.schema.field, columns))
+        if self._is_latest:
+            return self._latest_batches(schema, is_whole=columns is None)
+        return self._scan(schema, None, is_whole=columns is None)
 
     def to_arrow(self) -> pa.Table:
         """Read the whole table into memory."""
@@ -150,21 +164,29 @@ class TopicTable:
         """Make the table a temporary view in DuckDB. Queries parse only the fields that they use, and skip
         records by their conditions on `_partition`, `_offset` and `_timestamp`. `latest` overrides the
         table's own option for this view."""
+        self._register(connection, name, is_latest=self._is_latest if latest is None else latest)
+
+    def _register(
+        self, connection: DuckDBPyConnection, name: str, *, is_latest: bool, is_whole: bool | None = None
+    ) -> None:
         from streamkeep.tables.pushdown import PushdownDataset
 
-        if not (self._is_latest if latest is None else latest):
-            connection.register(name, PushdownDataset(self.schema, self._scan))
-            return
-        log, tombstone = f"{name} (log)", quoted(TOMBSTONE.name)
-        scan = partial(self._scan, reads_on=self._may_lose_values)
-        connection.register(log, PushdownDataset(self.schema.append(TOMBSTONE), scan))
+        # DuckDB reads the first column for a query that needs none, such as count(*). It must not be a field,
+        # whose values may not fit.
+        log, schema = f"{name} (log)", pa.schema([TOMBSTONE, STORED_KEY, *self.schema])
+        scan = partial(self._scan, is_whole=is_whole, reads_on=is_latest and self._may_lose_values)
+        connection.register(log, PushdownDataset(schema, scan))
+        tombstone, key = quoted(TOMBSTONE.name), quoted(STORED_KEY.name)
         # A window function finds each key's last record, because DuckDB can spill it to disk, and knows which
         # filters may be pushed below it.
-        connection.execute(
-            f"create or replace temporary view {quoted(name)} as select * exclude ({tombstone}) "  # noqa: S608
-            f"from {quoted(log)} where _key is not null "
-            f"qualify row_number() over (partition by _partition, _key order by _offset desc) = 1 "
+        only_latest = (
+            f"where {key} is not null "
+            f"qualify row_number() over (partition by _partition, {key} order by _offset desc) = 1 "
             f"and not {tombstone}"
+        )
+        connection.execute(
+            f"create or replace temporary view {quoted(name)} as "  # noqa: S608
+            f"select * exclude ({tombstone}, {key}) from {quoted(log)} {only_latest if is_latest else ''}"
         )
 
     def _short_ranges(
@@ -182,8 +204,8 @@ class TopicTable:
         ranges = _pruned(client, self._ranges, Predicate(POSITIONS, expected))
         return ranges if _fits_sample(ranges) else None
 
-    def _sample(self, client: Client, sample: Sample, short: Ranges | None) -> Sample:
-        """Read records to infer the column types from, and return the extended `sample`.
+    def _sample(self, client: Client, new_sample: Callable[[], Sample], short: Ranges | None) -> Sample:
+        """Read records to infer the column types from, and return them as a sample.
 
         The offset ranges in `short` are tried first, if given. If they leave a type undecided, the first and
         last records of each partition are used instead.
@@ -192,66 +214,83 @@ class TopicTable:
             held, fetched = self._reader.hold(client, short)
             self._stats.records_sampled += fetched
             if held is not None:
-                self._add(narrow := deepcopy(sample), held.batches)
+                narrow = _filled(new_sample(), held.batches)
                 if short == self._ranges or narrow.is_conclusive():
                     self._held, self._unread_held = held, fetched
                     return narrow
         batches = self._reader.sample(client, self._ranges)
         self._stats.records_sampled += sum(map(len, batches))
-        self._add(sample, batches)
-        return sample
+        return _filled(new_sample(), batches)
 
-    def _add(self, sample: Sample, batches: list[ConsumedBatch]) -> None:
-        for batch in batches:
-            if self._serializer is None:
-                sample.add(batch.keys or (), batch.values)
-                continue
-            values = []
-            for value in batch.values:
-                with suppress(*CONVERSION_ERRORS):  # A read reports it, with its offset.
-                    values.append(None if value is None else as_bytes(self._serializer.decode(value)))
-            sample.add(batch.keys or (), values)
-
-    def _latest_batches(self) -> Generator[pa.RecordBatch, None, None]:
+    def _latest_batches(self, schema: pa.Schema, *, is_whole: bool) -> Generator[pa.RecordBatch, None, None]:
         import duckdb
 
         self._failure = None
         with (
             tempfile.TemporaryDirectory(prefix="streamkeep-") as spill,
-            duckdb.connect(config={"temp_directory": spill}) as connection,
+            duckdb.connect(config={"temp_directory": spill, "arrow_lossless_conversion": True}) as connection,
         ):
-            self.register(connection, "latest")
+            self._register(connection, "latest", is_latest=True, is_whole=is_whole)
+            rows = connection.sql("from latest").project(", ".join(map(quoted, schema.names)))
             try:
-                for batch in connection.sql("from latest").to_arrow_reader(_LATEST_BATCH_ROWS):
-                    yield batch.cast(self.schema)
+                for batch in rows.to_arrow_reader(_LATEST_BATCH_ROWS):
+                    yield batch.cast(schema)
             except (duckdb.Error, OSError) as error:
                 raise self._failure or error from None
 
     def _scan(
-        self, schema: pa.Schema, predicate: Predicate | None, *, reads_on: bool = False
+        self,
+        schema: pa.Schema,
+        predicate: Predicate | None,
+        *,
+        is_whole: bool | None = None,
+        reads_on: bool = False,
     ) -> Generator[pa.RecordBatch, None, None]:
         """Yield the records that may match `predicate`, as Arrow batches with the columns in `schema`.
 
         The scan normally stops at the end offsets from when this `TopicTable` was created. With `reads_on`,
         it continues to the current end offsets. A search for each key's latest value needs that: compaction
         may have removed a key's record in favor of a newer one, and the key would otherwise be missing.
+
+        `is_whole` says whether the reader expects whole records. By default, the columns decide that.
         """
-        decoder = Decoder(self._columns, schema, self._on_error, self._serializer)
+        is_whole = _are_whole_records(self._columns, schema) if is_whole is None else is_whole
+        decoder = Decoder(self._columns, schema, self._on_error, is_whole=is_whole)
         try:
             with self._connect() as client:
                 self._check_same_topic(client)
                 ranges = _pruned(client, self._ranges, predicate)
                 self._count(offsets_skipped=_size(self._ranges) - _size(ranges))
+                self._warn_of_text(predicate)
+                self._warn_of_transactions(ranges, {} if reads_on else self._withheld)
                 yield from self._decode(client, ranges, decoder)
                 if reads_on:
-                    now = _offset_ranges(client, list(self._ranges), None, None)
+                    now, withheld = _committed_ranges(client, list(self._ranges), None, None)
+                    self._warn_of_transactions(_pruned(client, now, predicate), withheld)
                     later = {each: range(self._ranges[each].stop, now[each].stop) for each in now}
                     yield from self._decode(client, _pruned(client, later, predicate), decoder)
         except Exception as error:
             self._failure = error
             raise
         finally:
-            decoder.warn_of_nulls()
+            for notice in decoder.notices():
+                self._notify(notice)
+
+    def _warn_of_text(self, predicate: Predicate | None) -> None:
+        for name, field in fields_of(self).items():
+            if predicate is not None and field.if_ordered and predicate.orders(name):
+                self._notify(field.if_ordered)
+
+    def _warn_of_transactions(self, ranges: Ranges, withheld: Ranges) -> None:
+        if reached := [at for at, hidden in withheld.items() if at in ranges and ranges[at].stop >= hidden.start]:
+            count = sum(len(withheld[each]) for each in reached)
+            self._notify(withheld_notice(self._topic, [each.partition for each in reached], count))
+
+    def _notify(self, notice: Notice) -> None:
+        if self._on_notice is None:
+            _logger.warning("%s", notice)
+        else:
+            self._on_notice(notice)
 
     def _decode(self, client: Client, ranges: Ranges, decoder: Decoder) -> Iterator[pa.RecordBatch]:
         self._count(offsets_planned=_size(ranges))
@@ -279,6 +318,26 @@ class TopicTable:
         with self._stats_lock:
             for name, amount in amounts.items():
                 setattr(self._stats, name, getattr(self._stats, name) + amount)
+
+
+def fields_of(table: TopicTable) -> dict[str, Field]:
+    """Return what is known of the table's fields and its key, by column name."""
+    return {**table._columns.fields, "_key": table._columns.key}
+
+
+def _filled(sample: Sample, batches: list[ConsumedBatch]) -> Sample:
+    for batch in batches:
+        sample.add(batch.keys or (), batch.values, batch.headers.values())
+    return sample
+
+
+def _are_whole_records(columns: Columns, schema: pa.Schema) -> bool:
+    """Return whether a query for these columns probably has a `*`, which DuckDB does not tell a scan: it
+    reads every field, or most of the table's columns.
+    """
+    names = set(schema.names)
+    has_all_fields = bool(columns.fields) and names >= columns.fields.keys()
+    return has_all_fields or 2 * len(names.intersection(columns.schema.names)) > len(columns.schema)
 
 
 def quoted(name: str) -> str:
@@ -339,15 +398,20 @@ def _chosen(topic: str, count: int, partitions: Iterable[int] | None) -> list[To
     return [TopicPartition(topic, number) for number in numbers]
 
 
-def _offset_ranges(
+def _committed_ranges(
     client: Client, partitions: list[TopicPartition], since_ms: int | None, until_ms: int | None
-) -> Ranges:
+) -> tuple[Ranges, Ranges]:
+    """Return the offsets to read, and those after them that an open transaction holds back."""
+    # In this order, a record that arrives between the two calls is not taken for one that is held back.
+    with Consumer(client, isolation="read_uncommitted") as consumer:
+        written = consumer.end_offsets(partitions)
     with Consumer(client) as consumer:
         starts, ends = consumer.beginning_offsets(partitions), consumer.end_offsets(partitions)
     ranges: Ranges = {each: range(starts[each], ends[each]) for each in partitions}
+    withheld = {each: range(ends[each], written[each]) for each in partitions if ends[each] < written[each]}
     if until_ms is not None:
         ranges = {each: range(starts[each], at) for each, at in _offsets_at(client, ranges, until_ms).items()}
-    return _from_time(client, ranges, since_ms) if since_ms else ranges
+    return _from_time(client, ranges, since_ms) if since_ms else ranges, withheld
 
 
 def _pruned(client: Client, ranges: Ranges, predicate: Predicate | None) -> Ranges:

@@ -32,7 +32,7 @@ def batch(*values, keys=None, headers=None, partition=2) -> ConsumedBatch:
 def decoder_after(sampled: bytes, on_error="raise") -> Decoder:
     sample = Sample(None)
     sample.add([], [sampled])
-    return Decoder(sample.columns(), sample.columns().schema, on_error, None)
+    return Decoder(sample.columns(), sample.columns().schema, on_error)
 
 
 def test_fields_come_first_and_a_tombstone_has_null_fields() -> None:

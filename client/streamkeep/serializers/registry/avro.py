@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import math
 import re
+import struct
 from array import array
 from collections.abc import Mapping
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from functools import partial
 from io import BytesIO
 from numbers import Integral
 from typing import Any
@@ -16,10 +18,48 @@ from typing import Any
 import fastavro
 from fastavro.read import LOGICAL_READERS
 
+from streamkeep.datatypes.schemas import avro_type
+from streamkeep.datatypes.ticks import DAY_NS, Ticks, interval_text
+
 _CONVERTING_TYPE = re.compile(r'"(float|double|logicalType)"')
 """Matches the Avro types for which fastavro may silently change a value when it writes it, for example by
 rounding. Values of a schema with such a type are read back and compared.
 """
+_TIMES = {
+    "int-date": ("date", DAY_NS),
+    "long-timestamp-millis": ("timestamp", 10**6),
+    "long-timestamp-micros": ("timestamp", 10**3),
+    "long-timestamp-nanos": ("timestamp", 1),
+    "long-local-timestamp-millis": ("local_timestamp", 10**6),
+    "long-local-timestamp-micros": ("local_timestamp", 10**3),
+    "long-local-timestamp-nanos": ("local_timestamp", 1),
+}
+"""The kind and the unit, in nanoseconds, of the logical types whose values Python's types may not hold."""
+_OWN = "-streamkeep"
+"""The suffix of the logical types that this module reads itself. fastavro's table of readers is global, and
+other users of fastavro must not be affected.
+"""
+
+
+def _read_time(logical_type: str, count: int, *schemas: Any) -> Any:
+    kind, unit_ns = _TIMES[logical_type]
+    if unit_ns > 1:
+        with suppress(OverflowError, ValueError):
+            return LOGICAL_READERS[logical_type](count, *schemas)
+    return Ticks.of(count, kind, unit_ns)
+
+
+def _read_duration(data: bytes, *_schemas: Any) -> timedelta | str:
+    """Return a duration. One with months, which have no fixed length, is returned in ISO 8601."""
+    months, days, milliseconds = struct.unpack("<III", data)
+    if months or days > timedelta.max.days:
+        return interval_text((months, days, milliseconds * 10**6))
+    return timedelta(days, milliseconds=milliseconds)
+
+
+_READERS: dict[str, Any] = {name: partial(_read_time, name) for name in _TIMES}
+_READERS["fixed-duration"] = _read_duration
+LOGICAL_READERS.update({name + _OWN: read for name, read in _READERS.items()})
 
 
 class AvroFormat:
@@ -38,10 +78,13 @@ class AvroFormat:
         if imports:  # fastavro keeps the imported types only with a top-level record.
             self.schema = fastavro.parse_schema(self._inlined)
         self._may_convert = any(_CONVERTING_TYPE.search(each) for each in (text, *imports.values()))
+        self.column_type = avro_type(self.schema, named) if reader is None else reader.column_type
+        tolerant = _with_own_times(self._inlined)
+        self._tolerant = fastavro.parse_schema(tolerant)
         self._resolution: tuple[Any, Any] | None = None
         """The parsed (writer, reader) schemas for Avro schema resolution, or None if they are the same."""
         if reader is not None and reader.schema != self.schema:
-            self._resolution = _parse_wrapped(self._inlined), _parse_wrapped(reader._inlined)
+            self._resolution = _parse_wrapped(tolerant), _parse_wrapped(reader._inlined)
         self._is_raw = self.schema in ("bytes", {"type": "bytes"})
         """Whether the schema is plain `bytes`. Such a value is written without a length, as Confluent's
         serializers do.
@@ -56,7 +99,7 @@ class AvroFormat:
                 return bytes(value)
             fastavro.schemaless_writer(out, self.schema, value, strict_allow_default=True)
             if self._may_convert:  # Reading back also detects an invalid string in a UUID field.
-                stored = fastavro.schemaless_reader(BytesIO(out.getvalue()), self.schema, None)
+                stored = fastavro.schemaless_reader(BytesIO(out.getvalue()), self._tolerant, None)
                 _check_unchanged(value, stored, "value")
         except fastavro.validation.ValidationError as error:
             raise ValueError("; ".join(map(str, error.errors))) from None
@@ -65,16 +108,29 @@ class AvroFormat:
         return out.getvalue()
 
     def decode(self, payload: bytes) -> Any:
+        """Decode a value. A time that `datetime` cannot hold is returned as the stored integer."""
         if self._is_raw:
             return payload
         source = BytesIO(payload)
         try:
-            value: Any = fastavro.schemaless_reader(source, *(self._resolution or (self.schema, None)))
+            value: Any = fastavro.schemaless_reader(source, *(self._resolution or (self._tolerant, None)))
         except Exception as error:  # fastavro raises many kinds of errors for damaged input.
             raise ValueError(f"invalid Avro data: {str(error) or type(error).__name__}") from error
         if source.tell() < len(payload):
             raise ValueError(f"{len(payload) - source.tell()} bytes follow the Avro value")
         return value if self._resolution is None else value["value"]
+
+
+def _with_own_times(schema: Any) -> Any:
+    """Return a copy of a schema in which the logical types of times are read by this module."""
+    if isinstance(schema, list):
+        return list(map(_with_own_times, schema))
+    if not isinstance(schema, dict):
+        return schema
+    if f"{schema.get('type')}-{schema.get('logicalType')}" in _READERS:
+        return schema | {"logicalType": schema["logicalType"] + _OWN}
+    nested = schema.keys() & {"type", "items", "values", "fields"}
+    return schema | {key: _with_own_times(schema[key]) for key in nested}
 
 
 def _check_unchanged(given: Any, stored: Any, path: str) -> None:

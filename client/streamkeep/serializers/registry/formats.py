@@ -13,7 +13,7 @@ from typing import Any
 
 import fastavro
 from google.protobuf.descriptor import Descriptor, FileDescriptor
-from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
@@ -31,6 +31,16 @@ BUILT_IN_FILE = re.compile(r"(google/(protobuf|type)|confluent)/.*")
 references.
 """
 _GOOGLE_FILE = re.compile(r"(google/(?:protobuf|type)/[a-z_]+)\.proto")
+_CONFLUENT_FILE = re.compile(r"confluent/types?/(decimal|variant)\.proto")
+_CONFLUENT_FIELDS = {
+    "decimal": {
+        "value": FieldDescriptorProto.TYPE_BYTES,
+        "precision": FieldDescriptorProto.TYPE_UINT32,
+        "scale": FieldDescriptorProto.TYPE_INT32,
+    },
+    "variant": {"metadata": FieldDescriptorProto.TYPE_BYTES, "value": FieldDescriptorProto.TYPE_BYTES},
+}
+"""The fields, in the order of their numbers, of the message types that Confluent's registry has built in."""
 
 
 class JsonFormat:
@@ -117,16 +127,29 @@ class DescriptorFormat:
         """Add a Protobuf file to the descriptor pool, ignoring imports that are unavailable."""
         # A missing import is often harmless, because it may define nothing but options.
         for each in proto.dependency:
-            if each not in self._loaded and (found := _GOOGLE_FILE.fullmatch(each)):
-                with suppress(ImportError):
-                    module = import_module(f"{found[1].replace('/', '.')}_pb2")
-                    self._add(each, FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb))
+            if each not in self._loaded and (built_in := _built_in_file(each)):
+                self._add(each, built_in)
         if not self._loaded.issuperset(proto.dependency):
             proto.dependency[:] = [each for each in proto.dependency if each in self._loaded]
             del proto.public_dependency[:], proto.weak_dependency[:]
         proto.name = name
         self._loaded.add(name)
         return self._pool.AddSerializedFile(proto.SerializeToString())
+
+
+def _built_in_file(name: str) -> FileDescriptorProto | None:
+    """Return an import that registries do not list as a reference, or None if it is not available."""
+    if found := _GOOGLE_FILE.fullmatch(name):
+        with suppress(ImportError):
+            module = import_module(f"{found[1].replace('/', '.')}_pb2")
+            return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
+    if not (found := _CONFLUENT_FILE.fullmatch(name)):
+        return None
+    file = FileDescriptorProto(package="confluent.type", syntax="proto3")
+    message = file.message_type.add(name=found[1].capitalize())
+    for number, (field, kind) in enumerate(_CONFLUENT_FIELDS[found[1]].items(), 1):
+        message.field.add(name=field, number=number, type=kind, label=FieldDescriptorProto.LABEL_OPTIONAL)
+    return file
 
 
 def parse_descriptor(text: str) -> FileDescriptorProto | None:

@@ -13,11 +13,12 @@ from functools import partial
 from os import PathLike
 from typing import Any, Final, Literal, NamedTuple
 
-import msgspec
-from google.protobuf.json_format import Error as JsonFormatError
-from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
 
+from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.messages import message_json, typed_message
+from streamkeep.datatypes.schemas import json_schema_type
+from streamkeep.datatypes.values import compact, decode_leniently, encode_decoded
 from streamkeep.serializers import JSON, SchemaRegistryError, SchemaRegistryUnavailableError
 from streamkeep.serializers.registry.avro import AvroFormat
 from streamkeep.serializers.registry.client import NotRegisteredError, Reference, RegistryClient, Schema
@@ -46,12 +47,21 @@ POLL_S: Final = 0.01
 
 _WRITER: Final = 0
 """A placeholder schema id, used as the key of the pending lookup of the writer's schema."""
-_to_json = msgspec.json.Encoder(decimal_format="number").encode
+_MAX_FALSE_IDS: Final = 8
+"""A view stops asking for new schemas for data of one length while this many ids of such data are unknown."""
 
 
 class _Writer(NamedTuple):
     prefix: bytes
     encode: Callable[[Any], bytes]
+
+
+class _Reader(NamedTuple):
+    """How to read the data of one schema. A Protobuf schema has a type for each message, and none here."""
+
+    decode: Callable[[bytes], Any]
+    column_type: ColumnType | None
+    is_json: bool = False
 
 
 class _Lookup(threading.Thread):
@@ -113,7 +123,7 @@ class RegistrySerializer:
         self._given = schema if isinstance(schema, str | type | None) else json.dumps(schema)
         self._format = _given_format(self._given, schema_type)
         self._writer: _Writer | None = None
-        self._decoders: dict[int, Callable[[bytes], Any]] = {}
+        self._decoders: dict[int, _Reader] = {}
         self._missing_since_s: dict[int, float] = {}
         self._lookups: dict[int, _Lookup] = {}
         self._lookups_lock = threading.Lock()
@@ -132,15 +142,24 @@ class RegistrySerializer:
 
         Raises ValueError if the bytes are invalid or name a schema that the registry does not have.
         """
+        return self._reader(data).decode(data[PREFIX_BYTES:])
+
+    def decode_typed(self, data: bytes) -> tuple[ColumnType, Any]:
+        """Return a value's column type and the value, with all its digits. Tables read values this way."""
+        reader = self._reader(data)
+        value = (decode_leniently if reader.is_json else reader.decode)(data[PREFIX_BYTES:])
+        return typed_message(value) if reader.column_type is None else (reader.column_type, value)
+
+    def _reader(self, data: bytes) -> _Reader:
         if not (schema_id := _schema_id(data)):
             raise ValueError("the data does not start with a zero byte and a schema id")
         if isinstance(self._format, MessageFormat):
-            return self._format.decode(data[PREFIX_BYTES:])
+            return _Reader(self._format.decode, None)
         if schema_id not in self._decoders and not self._is_missing(schema_id, within_s=2 * MISSING_ID_S):
             self._load_decoder(schema_id)
         if schema_id not in self._decoders:
             raise ValueError(f"the registry has no schema with id {schema_id}")
-        return self._decoders[schema_id](data[PREFIX_BYTES:])
+        return self._decoders[schema_id]
 
     def can_decode(self, values: Iterable[bytes | None]) -> bool:
         """Return whether `decode` can handle these values without calling the registry."""
@@ -205,11 +224,12 @@ class RegistrySerializer:
             self._missing_since_s[schema_id] = self._now_s()
             return
         if schema.type == "JSON":
-            self._decoders[schema_id] = JSON.decode
+            self._decoders[schema_id] = _Reader(JSON.decode, json_schema_type(schema.text), is_json=True)
             return
         reader = self._format if isinstance(self._format, AvroFormat) else None
         make: dict[str, Any] = {"AVRO": partial(AvroFormat, reader=reader), "PROTOBUF": DescriptorFormat}
-        self._decoders[schema_id] = self._compile(schema_id, schema, make).decode
+        compiled = self._compile(schema_id, schema, make)
+        self._decoders[schema_id] = _Reader(compiled.decode, getattr(compiled, "column_type", None))
 
     def _compile(self, schema_id: int, schema: Schema, formats: Mapping[str, Callable[..., Any]]) -> Any:
         """Fetch the schemas that a registered schema imports, and return an object that encodes or decodes
@@ -281,13 +301,29 @@ class JsonView:
     """A serializer for tools that show any topic. It turns the values that `registry` can decode into JSON.
 
     All other bytes pass through unchanged. Binary fields become base64, and times become RFC 3339 strings.
+
+    Other data may start like a schema id, as Java's 8-byte integers do. So once the registry has reported
+    several ids of data of one length as unknown, such data is for a minute decoded only with known schemas.
     """
 
     name = "JSON"
 
     def __init__(self, registry: RegistrySerializer) -> None:
         self._registry = registry
-        self.can_decode, self.prepare = registry.can_decode, registry.prepare
+        self._false_ids: dict[int, set[int]] = {}
+        """The ids that the registry does not have, by the length of the data that seemed to name them."""
+
+    def for_keys(self) -> JsonView:
+        """Return a view with the same schemas, so that keys that name no schema do not hold back values."""
+        return JsonView(self._registry)
+
+    def can_decode(self, values: Iterable[bytes | None]) -> bool:
+        """Return whether `decode` can handle these values without calling the registry."""
+        return self._registry.can_decode(self._plausible(values))
+
+    async def prepare(self, values: Iterable[bytes | None]) -> None:
+        """Start fetching the schemas of these values, and wait briefly. Repeat until `can_decode` is true."""
+        await self._registry.prepare(self._plausible(values))
 
     def encode(self, value: bytes) -> bytes:
         """Return the bytes unchanged."""
@@ -298,20 +334,46 @@ class JsonView:
 
     def decode(self, data: bytes) -> bytes:
         """Return the value as UTF-8 JSON, or unchanged if it was not written with a registered schema."""
-        try:
-            value = self._registry.decode(data)
-            if isinstance(value, Message):
-                pool: Any = value.DESCRIPTOR.file.pool
-                value = MessageToDict(
-                    value,
-                    always_print_fields_with_no_presence=True,
-                    preserving_proto_field_name=True,
-                    unquote_int64_if_possible=True,
-                    descriptor_pool=pool,
-                )
-            return _to_json(value)
-        except (ValueError, TypeError, JsonFormatError):
+        if not self._is_plausible(data, within_s=2 * MISSING_ID_S):
             return data
+        try:
+            reader, payload = self._registry._reader(data), data[PREFIX_BYTES:]
+            if reader.is_json:
+                return compact(payload)
+            value = reader.decode(payload)
+            return encode_decoded(message_json(value) if isinstance(value, Message) else value)
+        except (ValueError, TypeError):
+            self._note_if_false(data)
+            return data
+
+    def decode_typed(self, data: bytes) -> tuple[ColumnType, Any] | None:
+        """Return the value's column type and the value, or None if it has no registered schema."""
+        if not self._is_plausible(data, within_s=2 * MISSING_ID_S):
+            return None
+        try:
+            return self._registry.decode_typed(data)
+        except ValueError:
+            self._note_if_false(data)
+            return None
+
+    def _plausible(self, values: Iterable[bytes | None]) -> list[bytes]:
+        distinct = {(each[:PREFIX_BYTES], len(each)): each for each in values if each and not each[0]}
+        for each in distinct.values():
+            self._note_if_false(each)
+        return [each for each in distinct.values() if self._is_plausible(each, within_s=MISSING_ID_S)]
+
+    def _is_plausible(self, data: bytes, *, within_s: float) -> bool:
+        """Return whether the data names a known schema, or one that is worth asking for."""
+        if not (schema_id := _schema_id(data)) or schema_id in self._registry._decoders:
+            return bool(schema_id)
+        false_ids = list(self._false_ids.get(len(data), ()))
+        return sum(self._registry._is_missing(each, within_s=within_s) for each in false_ids) < _MAX_FALSE_IDS
+
+    def _note_if_false(self, data: bytes) -> None:
+        is_missing = partial(self._registry._is_missing, within_s=MISSING_ID_S)
+        if is_missing(schema_id := _schema_id(data)):
+            recent = [each for each in self._false_ids.get(len(data), ()) if is_missing(each)]
+            self._false_ids[len(data)] = {*recent[:_MAX_FALSE_IDS], schema_id}
 
 
 def _schema_id(data: bytes) -> int:

@@ -1,0 +1,342 @@
+"""Chooses a column's type from a sample of its values, and from what schemas and writers say of it. No I/O.
+
+A type that a schema or a writer gives is used if the sampled values fit it. They may not, because a transform
+or another program can have written them, and then the type is inferred.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from datetime import timedelta
+from decimal import Decimal
+from itertools import chain
+from typing import Any
+from uuid import UUID
+
+from streamkeep.datatypes.columns import NON_FINITE, common_type, kind_of
+from streamkeep.datatypes.declarations import (
+    ANY,
+    JSON,
+    MAX_DECIMAL_DIGITS,
+    MAX_DEPTH,
+    NULL,
+    TEXT,
+    ColumnType,
+    decimal_type,
+    list_type,
+    map_type,
+    struct_type,
+)
+from streamkeep.datatypes.ticks import interval_of, moment_of
+
+MAX_MEMBERS = 1_000
+"""The most fields of one object that are inferred. Without a limit, objects whose field names are data, such
+as user ids, would produce a huge number of columns.
+"""
+_MAX_STRUCT_MEMBERS = 200
+"""A nested object with more different field names than this is inferred as text."""
+_LONGEST_SPECIAL_TEXT = 1_000
+
+_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_NUMBER = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,4})?\s*", re.ASCII)
+_MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*\.?"
+_OTHER_TIME = re.compile(
+    r"(\d{4}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{4}|\d\d?[-/]\d\d?[-/]\d\d"
+    rf"|([a-z]{{3,9}},? )?(\d\d?[- /]{_MONTH}[- /]|{_MONTH} \d\d?,? )\d{{2,4}})([T ,:]+\d\d?:\d\d.{{0,50}})?"
+    r"|\d\d?:\d\d(:\d\d([.,]\d+)?)? ?([AP]M|Z|[-+][\d:]+)?",
+    re.ASCII | re.IGNORECASE,
+)
+_PLACEHOLDERS = frozenset({"", "-", "na", "n/a", "#n/a", "nan", "null", "none", "\\n"})
+_SIMPLE_KINDS = {bool: "boolean", float: "double", bytes: "bytes", UUID: "uuid", timedelta: "duration"}
+
+_NUMBERS = {"integer", "long", "double", "decimal"}
+_QUOTED = {"quoted integer", "quoted number"}
+_DATES = {"date", "infinite time"}
+_LOCAL = _DATES | {"local_timestamp"}
+_TIMES = _LOCAL | {"timestamp", "time"}
+_STRINGS = _TIMES | _QUOTED | {"text", "uuid", "duration", "non-finite", "other time", "placeholder"}
+_HOLDS = {
+    "text": _STRINGS,
+    "binary": _STRINGS | {"bytes"},
+    "integer": {"integer", "long"},
+    "double": {"integer", "double", "non-finite"},
+    "float": {"integer", "double", "non-finite"},
+    "decimal": _NUMBERS | _QUOTED,
+    "boolean": {"boolean"},
+    "uuid": {"uuid", "bytes"},
+    "duration": {"duration"},
+    "interval": {"duration"},
+    "date": _DATES,
+    "time": {"time"},
+    "local_timestamp": _LOCAL,
+    "timestamp": _LOCAL | {"timestamp"},
+    "list": {"list"},
+    "struct": {"object"},
+    "map": {"object"},
+}
+"""The kinds of values that each kind of column holds."""
+
+
+class Shape:
+    """What is known of the values of one field, or of one part of a nested field.
+
+    With `is_basic`, only numbers and booleans are inferred, and everything else is text.
+    """
+
+    def __init__(self, *, is_basic: bool = False, depth: int = 0) -> None:
+        self.members: dict[str, Shape] = {}
+        """The shape of each field of the values that are objects."""
+        self._is_basic, self._depth = is_basic, depth
+        self._kinds: set[str] = set()
+        self._items: Shape | None = None
+        self._expected: ColumnType | None = None
+        self._scale = self._whole_digits = 0
+        self._needs_nanoseconds = self._exceeds_nanoseconds = False
+
+    @property
+    def is_known(self) -> bool:
+        """Whether a schema or a writer has given the type."""
+        return self._expected not in (None, ANY)
+
+    def expect(self, column_type: ColumnType) -> None:
+        """Note the type that a schema or a writer gives. Call it before adding the values."""
+        self._expected = column_type if self._expected is None else _merged(self._expected, column_type)
+        if column_type.kind in ("list", "map"):
+            self._item_shape().expect(column_type.children[-1])
+        for name, each in column_type.members.items():
+            if member := self.member(name):
+                member.expect(each)
+
+    def add(self, values: Iterable[Any]) -> None:
+        """Add sampled values."""
+        by_type = defaultdict(list)
+        for value in values:
+            by_type[type(value)].append(value)
+        by_type.pop(type(None), None)
+        for python_type, alike in by_type.items():
+            if python_type in _SIMPLE_KINDS:
+                self._kinds.add(_SIMPLE_KINDS[python_type])
+            elif python_type in (int, Decimal):
+                self._add_numbers(alike if python_type is Decimal else (min(alike), max(alike), 0))
+            elif python_type is str:
+                self._add_texts(set(alike))
+            elif python_type in (dict, list):
+                self._add_nested(alike)
+            else:
+                self._kinds.update(self._time_kind(each) or "text" for each in alike)
+
+    def member(self, name: str) -> Shape | None:
+        """Return the shape of a field, which is added if it is new. Returns None if there are too many."""
+        if name not in self.members and len(self.members) < MAX_MEMBERS:
+            self.members[name] = Shape(is_basic=self._is_basic, depth=self._depth + 1)
+        return self.members.get(name)
+
+    def add_objects(self, objects: list[dict[str, Any]], published: Iterable[ColumnType]) -> None:
+        """Add records' values, and the types that their headers publish for the fields that they have."""
+        for name in dict.fromkeys(chain.from_iterable(objects)):
+            self.member(name)
+        for name, column_type in chain.from_iterable(each.members.items() for each in published):
+            if name in self.members:
+                self.members[name].expect(column_type)
+        self.add(objects)
+
+    def column_type(self) -> ColumnType:
+        """Return the type for these values. It is NULL if nothing is known of them."""
+        return self._exact_type() or TEXT
+
+    def text_holds(self) -> tuple[str, ColumnType | None] | None:
+        """For a text column whose values all look like "integers", "numbers" or "times", return that word
+        and the type that would read them, if there is one. Placeholders such as "n/a" do not count.
+        """
+        kinds = self._kinds - {"placeholder"}
+        if kinds - {"non-finite"} and kinds <= _NUMBERS | _QUOTED | {"non-finite"}:
+            digits = self._whole_digits + self._scale
+            is_whole = kinds <= {"integer", "long", "quoted integer"}
+            if is_whole and digits < len(str(2**63)):
+                return "integers", ColumnType("integer")
+            is_exact = digits <= MAX_DECIMAL_DIGITS and "non-finite" not in kinds
+            fitting = self._widest_decimal() if is_exact else ColumnType("double")
+            return "integers" if is_whole else "numbers", fitting
+        if kinds - {"infinite time"} and kinds <= _TIMES | {"other time"}:
+            return "times", self._time_type(kinds)
+        return None
+
+    @property
+    def has_placeholders(self) -> bool:
+        return "placeholder" in self._kinds
+
+    # --- sampling ---
+
+    def _add_numbers(self, numbers: Iterable[Any]) -> None:
+        for number in numbers:
+            self._kinds.add("decimal" if (kind := kind_of(number)) == "text" else kind)
+            self._measure(Decimal(number))
+
+    def _measure(self, number: Decimal) -> None:
+        self._scale = max(self._scale, -int(number.as_tuple().exponent))
+        self._whole_digits = max(self._whole_digits, number.adjusted() + 1 if number else 0)
+
+    def _add_texts(self, texts: Iterable[str]) -> None:
+        for text in texts:
+            if "text" in self._kinds:
+                return
+            self._kinds.add(self._text_kind(text) if len(text) <= _LONGEST_SPECIAL_TEXT else "text")
+
+    def _text_kind(self, text: str) -> str:
+        if _NUMBER.fullmatch(text):
+            self._measure(Decimal(text))
+            return "quoted integer" if text.lstrip("-").isdigit() else "quoted number"
+        if text in NON_FINITE or text in ("infinity", "-infinity"):
+            return "non-finite" if text in NON_FINITE else "infinite time"
+        if kind := self._time_kind(text):
+            return kind
+        if _OTHER_TIME.fullmatch(text):
+            return "other time"
+        if text.strip().lower() in _PLACEHOLDERS:
+            return "placeholder"
+        return "uuid" if _UUID.fullmatch(text) else "duration" if interval_of(text) else "text"
+
+    def _time_kind(self, value: object) -> str | None:
+        if (moment := moment_of(value)) is None:
+            return None
+        self._needs_nanoseconds |= moment.nanoseconds % 1_000 != 0
+        self._exceeds_nanoseconds |= abs(moment.nanoseconds) >= 2**63
+        return moment.kind
+
+    def _add_nested(self, values: list[Any]) -> None:
+        is_list = isinstance(values[0], list)
+        if self._depth > (0 if self._is_basic else MAX_DEPTH):
+            self._kinds.add("too deep")
+            return
+        self._kinds.add("list" if is_list else "object")
+        if is_list or (self._expected and self._expected.kind == "map"):
+            self._item_shape().add(chain.from_iterable(values if is_list else map(dict.values, values)))
+            return
+        columns = defaultdict(list)
+        for value in values:
+            for name, item in value.items():
+                columns[name].append(item)
+        for name, items in columns.items():
+            if member := self.member(name):
+                member.add(items)
+
+    def _item_shape(self) -> Shape:
+        self._items = self._items or Shape(is_basic=self._is_basic, depth=self._depth + 1)
+        return self._items
+
+    # --- choosing ---
+
+    def _exact_type(self) -> ColumnType | None:
+        """Return the type of the values, or None for a mixture that only their JSON text can represent."""
+        if self._expected == JSON:
+            return JSON
+        return (self._expected and self._fitted(self._expected)) or self._inferred()
+
+    def _fitted(self, expected: ColumnType) -> ColumnType | None:
+        """Return the type that was given, completed from the values, or None if they do not fit it."""
+        kind = expected.kind.removesuffix("_ns")
+        if kind not in _HOLDS or not self._kinds <= _HOLDS[kind]:
+            return None
+        if expected.children:
+            return self._nested_type(expected)
+        if kind == "decimal":
+            precision, scale = expected.size or (0, 0)
+            if expected.size and self._scale <= scale and self._whole_digits <= precision - scale:
+                return expected
+            return self._widest_decimal() if self._whole_digits + self._scale <= MAX_DECIMAL_DIGITS else None
+        if kind in _TIMES and (self._needs_nanoseconds or self._exceeds_nanoseconds):
+            return self._precise(kind)
+        return expected
+
+    def _inferred(self) -> ColumnType | None:
+        kinds = self._kinds
+        if not kinds:
+            return NULL
+        if kinds & _NUMBERS and kinds <= _NUMBERS | {"non-finite"}:
+            # Numbers never become text. If the widest decimal is too narrow, reading them fails.
+            common = common_type({"double" if each == "non-finite" else each for each in kinds})
+            return self._widest_decimal() if common == "text" else ColumnType(common)
+        if kinds == {"boolean"}:
+            return ColumnType("boolean")
+        if self._is_basic:
+            return TEXT
+        if kinds in ({"list"}, {"object"}):
+            return self._nested_type(ColumnType("list" if "list" in kinds else "struct"))
+        return self._scalar_type()
+
+    def _scalar_type(self) -> ColumnType | None:
+        if self._kinds in ({"uuid"}, {"bytes"}):
+            return ColumnType("uuid" if "uuid" in self._kinds else "binary")
+        is_time = self._kinds != {"infinite time"}
+        return (is_time and self._time_type(self._kinds)) or (TEXT if self._kinds <= _STRINGS else None)
+
+    def _nested_type(self, outer: ColumnType) -> ColumnType | None:
+        if outer.kind == "struct":
+            if not _are_member_names(self.members, MAX_MEMBERS if self.is_known else _MAX_STRUCT_MEMBERS):
+                return None
+            members = {name: exact for name, each in self.members.items() if (exact := each._part_type())}
+            return struct_type(members) if len(members) == len(self.members) else None
+        if (item := self._item_shape()._part_type()) is None:
+            return None
+        key = outer.children[0] if outer.kind == "map" else None
+        if key is None:
+            return list_type(item)
+        return map_type(TEXT if key == ANY or (key.kind == "decimal" and not key.size) else key, item)
+
+    def _part_type(self) -> ColumnType | None:
+        """Return the type of a member or item. A mixture is JSON where a schema gives the rest a type."""
+        return self._exact_type() or (JSON if self._expected else None)
+
+    def _time_type(self, kinds: set[str]) -> ColumnType | None:
+        for kind in ("date", "time", "local_timestamp", "timestamp"):
+            if kinds <= _HOLDS[kind]:
+                return self._precise(kind)
+        return None
+
+    def _precise(self, kind: str) -> ColumnType | None:
+        if not self._needs_nanoseconds:
+            return ColumnType(kind)
+        return None if self._exceeds_nanoseconds else ColumnType(f"{kind}_ns")
+
+    def _widest_decimal(self) -> ColumnType:
+        return decimal_type(MAX_DECIMAL_DIGITS, min(self._scale, MAX_DECIMAL_DIGITS))
+
+
+def type_of(value: Any, *, is_basic: bool = False) -> ColumnType:
+    """Return the type that is inferred from one value."""
+    shape = Shape(is_basic=is_basic, depth=1)
+    shape.add([value])
+    return shape.column_type()
+
+
+def is_evident(column_type: ColumnType, values: Iterable[Any]) -> bool:
+    """Return whether inference finds this type in any sample of these JSON values that is not all null."""
+    if column_type.kind in ("integer", "boolean", "uuid", "date", "time", "timestamp", "local_timestamp"):
+        return True
+    if column_type.kind == "double":
+        return str not in set(map(type, values))
+    if column_type != TEXT:
+        return False
+    return not any(moment_of(each) or _UUID.fullmatch(each) for each in set(values) if each)
+
+
+def _are_member_names(names: Collection[str], limit: int) -> bool:
+    """Return whether SQL, which ignores case, can address a struct's members by these names."""
+    return 0 < len(names) <= limit and "" not in names and len({*map(str.lower, names)}) == len(names)
+
+
+def _merged(first: ColumnType, second: ColumnType) -> ColumnType:
+    """Return a type for the values of two versions of a schema. Their parts are merged by their own shapes."""
+    kinds = {first.kind, second.kind}
+    if first == second or kinds in ({"struct"}, {"list"}):
+        return first
+    if kinds == {"map"}:
+        return first if first.children[0] == second.children[0] else map_type(TEXT, ANY)
+    if first.size and second.size:
+        scale = max(first.size[1], second.size[1])
+        return decimal_type(max(size[0] - size[1] for size in (first.size, second.size)) + scale, scale)
+    if kinds <= {"decimal", "integer"}:
+        return ColumnType("decimal")
+    return ColumnType("double") if kinds <= {"double", "float", "integer"} else ANY

@@ -1,0 +1,163 @@
+"""Opens a DataFrame or a DuckDB relation as an Arrow stream, unless its library's export would change values.
+
+Arrow's own types are checked by `column_types`. The types here have already lost their meaning by then.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from datetime import datetime, time
+from typing import Any, Protocol
+
+import pyarrow as pa
+
+from streamkeep.datatypes.declarations import ColumnType
+
+UNNAMED_INDEX = re.compile(r"__index_level_\d+__")
+"""The column that pandas adds for an index without a name, which a filtered DataFrame has."""
+
+_DUCKDB_NESTED = ("list", "array", "struct", "tuple", "map")
+_DUCKDB_SCALAR = re.compile(
+    r"u?(tinyint|smallint|integer|bigint)|hugeint|float|double|decimal|boolean|varchar|enum|uuid|blob|geometry"
+    r'|date|time(_ns)?|timestamp.*|interval|"?null"?'
+)
+_POLARS_TYPES = {
+    *(f"{sign}Int{bits}" for sign in ("", "U") for bits in (8, 16, 32, 64)),
+    *("Float16", "Float32", "Float64", "Decimal", "Boolean", "String", "Categorical", "Enum", "Binary", "Null"),
+    *("Date", "Time", "Datetime", "Duration", "List", "Array", "Struct", "Map", "Extension"),
+}
+
+
+class ArrowStream(Protocol):
+    """Anything with Arrow's stream interface, such as a DataFrame, a pyarrow table or a DuckDB relation."""
+
+    def __arrow_c_stream__(self, requested_schema: Any = None) -> Any: ...
+
+
+def arrow_reader(table: ArrowStream) -> tuple[pa.RecordBatchReader, dict[str, ColumnType]]:
+    """Return a reader for the table, and the types of columns that the export turns into text. Raises
+    ValueError if the table cannot be read without losing or misreading data.
+    """
+    if not hasattr(table, "__arrow_c_stream__"):
+        raise TypeError(f"expected a DataFrame or another Arrow stream, not {type(table).__name__}")
+    classes = {(each.__module__.partition(".")[0], each.__name__) for each in type(table).__mro__}
+    types = _check_duckdb(table) if type(table).__name__ == "DuckDBPyRelation" else {}
+    if classes & {("polars", "DataFrame"), ("polars", "LazyFrame")}:
+        _check_polars(table)
+    try:
+        reader = pa.RecordBatchReader.from_stream(table)
+    except (pa.ArrowException, OverflowError) as error:
+        if "non-struct" in str(error):
+            raise ValueError("expected a table, not a single column; convert a Series with to_frame()") from None
+        if ("pandas", "DataFrame") in classes:
+            _name_pandas_column(table)
+        raise
+    if ("pandas", "DataFrame") in classes:
+        _check_pandas(table, reader.schema)
+    _check_pandas_columns(reader.schema)
+    return _with_range_index(reader), types
+
+
+def _check_duckdb(relation: Any) -> dict[str, ColumnType]:
+    columns = list(zip(relation.columns, relation.types, strict=True))
+    for name, column_type in columns:
+        for part in _duckdb_scalars(column_type):
+            if part.id == "time with time zone":
+                raise ValueError(
+                    f"column {name!r} has TIMETZ values, which would lose their zone; cast them to VARCHAR"
+                )
+            if not _DUCKDB_SCALAR.fullmatch(part.id):
+                raise ValueError(
+                    f"column {name!r} has the type {part}, which a record cannot represent; cast it to VARCHAR"
+                )
+    return {name: ColumnType("uuid") for name, column_type in columns if column_type.id == "uuid"}
+
+
+def _duckdb_scalars(column_type: Any) -> Iterator[Any]:
+    if column_type.id not in _DUCKDB_NESTED:
+        yield column_type
+        return
+    for _, child in column_type.children:
+        if not isinstance(child, int):  # An array's size is listed as a child.
+            yield from _duckdb_scalars(child)
+
+
+def _check_polars(frame: Any) -> None:
+    for name, column_type in frame.collect_schema().items():
+        parts = [column_type]
+        for part in parts:
+            if (kind := part.base_type().__name__) not in _POLARS_TYPES:
+                raise ValueError(
+                    f"column {name!r} has the Polars type {kind}, which a record cannot represent; convert it "
+                    "to text, as with map_elements(str, return_dtype=polars.String)"
+                )
+            parts += [each.dtype for each in getattr(part, "fields", ())]
+            parts += [getattr(part, each) for each in ("inner", "key", "value") if hasattr(part, each)]
+
+
+def _name_pandas_column(frame: Any) -> None:
+    """Raise ValueError for the first column that Arrow cannot convert."""
+    for name, column in frame.items():
+        try:
+            pa.array(column, from_pandas=True)
+        except (pa.ArrowException, OverflowError) as error:
+            raise ValueError(f"column {name!r} cannot be converted ({error}); convert it to text") from None
+
+
+def _check_pandas(frame: Any, schema: pa.Schema) -> None:
+    """Raise ValueError for Python objects of which Arrow keeps only a part: it drops the zone of a time of
+    day, and gives all items of a column the type of the first.
+    """
+    levels = ((name, frame.index.get_level_values(at)) for at, name in enumerate(frame.index.names) if name)
+    for name, column in (*frame.items(), *levels):
+        values = getattr(column.dtype, "categories", column)
+        index = schema.get_field_index(str(name))
+        if values.dtype == object and index >= 0 and re.search("date|time", str(schema.field(index).type)):
+            if problem := _lost_part(list(values), schema.field(index).type):
+                raise ValueError(f"column {name!r} has {problem}; convert them to text")
+
+
+def _lost_part(values: list[Any], kind: pa.DataType) -> str | None:
+    values = [each for each in values if each is not None and (hasattr(each, "__len__") or each == each)]  # noqa: PLR0124
+    if pa.types.is_dictionary(kind):
+        return _lost_part(values, kind.value_type)
+    if pa.types.is_struct(kind):
+        members = (_lost_part([each.get(field.name) for each in values], field.type) for field in kind)
+        return next(filter(None, members), None)
+    if pa.types.is_list(kind):
+        return _lost_part([item for each in values for item in each], kind.value_type)
+    if pa.types.is_time(kind) and any(isinstance(each, time) and each.tzinfo for each in values):
+        return "times of day with a zone, which would be lost"
+    if pa.types.is_date(kind) and any(isinstance(each, datetime) for each in values):
+        return "both dates and times, and the times would be cut off"
+    if pa.types.is_timestamp(kind) and len({getattr(each, "tzinfo", None) is None for each in values}) > 1:
+        return "times both with and without a zone"
+    return None
+
+
+def _check_pandas_columns(schema: pa.Schema) -> None:
+    for column in schema:
+        if UNNAMED_INDEX.match(column.name) and not pa.types.is_integer(column.type):
+            raise ValueError(
+                "the DataFrame's index has no name; send it with rename_axis('name'), or leave it out with "
+                "reset_index(drop=True)"
+            )
+        if getattr(column.type, "extension_name", "") == "pandas.period":
+            raise ValueError(
+                f"column {column.name!r} has periods (pandas Period values); convert them to times or to text"
+            )
+
+
+def _with_range_index(reader: pa.RecordBatchReader) -> pa.RecordBatchReader:
+    """Return a reader that includes a DataFrame's named `RangeIndex` as a column. pandas exports such an
+    index only as metadata, so it would otherwise be lost.
+    """
+    indexes = (reader.schema.pandas_metadata or {}).get("index_columns", ())
+    index = next((each for each in indexes if isinstance(each, dict) and each["name"] is not None), None)
+    if index is None or (name := str(index["name"])) in reader.schema.names:
+        return reader
+    table, numbers = reader.read_all(), range(index["start"], index["stop"], index["step"])
+    if len(table) != len(numbers):  # The metadata has outlived a filter; pyarrow ignores it as well.
+        return table.to_reader()
+    return table.append_column(name, pa.array(numbers, pa.int64())).to_reader()
