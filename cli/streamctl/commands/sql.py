@@ -5,7 +5,6 @@ Queries run in a worker thread, so that the event loop can show progress and rea
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from importlib.util import find_spec
@@ -16,7 +15,7 @@ import click
 
 from streamctl.errors import CommandError
 from streamctl.escaping import escape_line, escape_text
-from streamctl.invocation import Invocation, named_values, pass_invocation, rows_options, usage_errors
+from streamctl.invocation import Invocation, pass_invocation, rows_options, usage_errors
 from streamctl.reports.table import Table
 from streamctl.ui.output import is_colourful, note, terminal_width
 
@@ -26,7 +25,6 @@ if TYPE_CHECKING:
     from streamkeep.tables import ScanStats
 
 _PROGRESS_INTERVAL_S = 0.1
-_COMMA_OUTSIDE_PARENTHESES = re.compile(r",(?![^()]*\))")
 
 
 @click.command()
@@ -39,8 +37,15 @@ _COMMA_OUTSIDE_PARENTHESES = re.compile(r",(?![^()]*\))")
     "--columns",
     multiple=True,
     metavar="NAME=TYPE,...",
-    help="Declare fields instead of inferring them: text, integer, double, boolean, date, timestamp, json or "
-    "decimal(P,S). Applies to every topic in the query.",
+    help="Declare the types of fields, such as text, integer, double, boolean, date, timestamp, uuid, json, "
+    "decimal(P,S) or list<TYPE>. Applies to every topic in the query.",
+)
+@click.option(
+    "--types",
+    type=click.Choice(["full", "basic"]),
+    default="full",
+    show_default=True,
+    help="With basic, a field that is not declared is a number, a boolean or text, whatever its schema says.",
 )
 @click.option(
     "--on-error",
@@ -71,7 +76,7 @@ def sql(invocation: Invocation, /, *, query: str, memory: str, max_rows: int, **
 
     The dialect is DuckDB's. A QUERY of - is read from stdin.
 
-    A topic is a table whose columns are the fields of its JSON values, and _partition, _offset, _timestamp,
+    A topic is a table whose columns are the fields of its values, and _partition, _offset, _timestamp,
     _key, _value and _headers. Conditions on the first three limit what is read. A compacted topic has the
     latest record of each key; log.NAME and latest.NAME select either form of any topic.
 
@@ -151,21 +156,19 @@ def _memory_bytes(text: str) -> int:
 
 
 def _table_options(
-    since: str | None, until: str | None, columns: tuple[str, ...], on_error: str
+    since: str | None, until: str | None, columns: tuple[str, ...], types: str, on_error: str
 ) -> dict[str, Any]:
     since_ms, until_ms = _time_ms(since, "--since"), _time_ms(until, "--until")
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         raise click.UsageError("--since is later than --until")
-    declared = named_values(
-        part.strip() for text in columns for part in _COMMA_OUTSIDE_PARENTHESES.split(text)
-    )
-    if declared:
-        from streamkeep.tables.columns import Sample
+    from streamkeep.datatypes.declarations import parse_declarations
+    from streamkeep.tables.columns import Sample
 
-        with usage_errors():
-            Sample(declared)
+    with usage_errors():
+        declared = parse_declarations(",".join(columns))
+        Sample(declared)
     policy = "raise" if on_error == "fail" else on_error
-    return {"since": since_ms, "until": until_ms, "columns": declared, "on_error": policy}
+    return {"since": since_ms, "until": until_ms, "columns": declared, "types": types, "on_error": policy}
 
 
 def _time_ms(text: str | None, option: str) -> int | None:

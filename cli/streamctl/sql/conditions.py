@@ -35,8 +35,8 @@ def record_filter(database: duckdb.DuckDBPyConnection, sql: str, topic: str) -> 
     Returns None if there are none, or if the statement is not a plain `SELECT ... FROM topic WHERE ...`.
     """
     try:
-        tree = _parse(database, sql)
-        tables = [node for node in _nodes(tree) if node.get("type") in ("BASE_TABLE", "TABLE_FUNCTION")]
+        tree = parse_tree(database, sql)
+        tables = [node for node in nodes_of(tree) if node.get("type") in ("BASE_TABLE", "TABLE_FUNCTION")]
     except RecursionError:
         return None
     if tree["error"] or len(tables) != 1:
@@ -48,17 +48,19 @@ def record_filter(database: duckdb.DuckDBPyConnection, sql: str, topic: str) -> 
     return _pushed_filter(database, conditions, table.get("alias") or topic) if conditions else None
 
 
-def _parse(database: duckdb.DuckDBPyConnection, sql: str) -> Node:
+def parse_tree(database: duckdb.DuckDBPyConnection, sql: str) -> Node:
+    """Return the syntax tree of a SELECT. For any other statement, its "error" is true."""
     ((text,),) = database.execute("select json_serialize_sql(?)", [sql]).fetchall()
     return dict(json.loads(text))
 
 
-def _nodes(tree: object) -> Iterator[Node]:
+def nodes_of(tree: object) -> Iterator[Node]:
+    """Yield every node of a syntax tree."""
     if isinstance(tree, dict):
         yield tree
     if isinstance(tree, dict | list):
         for child in tree.values() if isinstance(tree, dict) else tree:
-            yield from _nodes(child)
+            yield from nodes_of(child)
 
 
 def _conjuncts(condition: Node | None) -> list[Node]:
@@ -68,7 +70,7 @@ def _conjuncts(condition: Node | None) -> list[Node]:
 
 
 def _is_on_positions(condition: Node) -> bool:
-    nodes = list(_nodes(condition))
+    nodes = list(nodes_of(condition))
     names = {node["column_names"][-1].lower() for node in nodes if node.get("class") == "COLUMN_REF"}
     has_subquery = any(node.get("class") == "SUBQUERY" for node in nodes)
     return not has_subquery and not names.isdisjoint(POSITIONS.names) and names <= _KNOWN_NAMES
@@ -84,7 +86,7 @@ def _pushed_filter(
             pushed.append(predicate.expression)
         return iter(())
 
-    tree = _parse(database, f"from {quoted(_PROBE)} as {quoted(alias)} where true and true")
+    tree = parse_tree(database, f"from {quoted(_PROBE)} as {quoted(alias)} where true and true")
     tree["statements"][0]["node"]["where_clause"]["children"][1:] = conditions
     database.register(_PROBE, PushdownDataset(POSITIONS, scan))
     with suppress(duckdb.Error):  # If a condition is at fault, the query itself reports it.

@@ -10,19 +10,22 @@ import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, dataclass, field
+from itertools import product
 from typing import Any, Self
 
 import duckdb
 import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
+from streamctl.sql.comparisons import TextUses
 from streamctl.sql.conditions import record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
 from streamctl.sql.results import Result, Row
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
 from streamkeep.blocking import Client
-from streamkeep.tables import ColumnError, ScanStats, TopicTable
-from streamkeep.tables.topic_table import quoted
+from streamkeep.datatypes.declarations import declarations_text
+from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
+from streamkeep.tables.topic_table import fields_of, quoted
 from streamkeep_common.limits import GIB
 
 _FETCH_ROWS = 2_048
@@ -39,6 +42,7 @@ _TOPIC_SCHEMA = "memory.streamkeep_topics"
 
 It is last in the search path, so that the user's own tables take precedence.
 """
+_BASIC_KINDS = ("text", "null", "integer", "double", "boolean")
 _SYSTEM_VIEW_PREFIXES = ("duckdb_", "pg_", "pragma_", "sqlite_")
 _NOTHING_IMPLICIT: dict[str, Any] = {
     "autoinstall_known_extensions": False,
@@ -54,7 +58,9 @@ class Options:
     spill_folder: str
     memory_bytes: int = GIB
     table_options: dict[str, Any] = field(default_factory=dict)
-    """Keyword arguments for each TopicTable."""
+    """Keyword arguments for each TopicTable. By default it has the full types, and a registry that decodes
+    its values decodes its keys too.
+    """
     is_restricted: bool = False
     """Whether to accept only a single SELECT, and deny it the network and all files but DuckDB's own.
     """
@@ -82,6 +88,11 @@ class Session:
         self._cancel = threading.Event()
         self._database = _connect(options)
         self._warnings: list[str] = []
+        self._table_options = _table_options(options.table_options)
+        self._text_uses: dict[tuple[str, str, str], tuple[TextUses, Notice]] = {}
+        """The text that looks like numbers or times, by topic, column and member, with its warning."""
+        self._has_rich_columns = False
+        self._statement = ""
         self._csv = LocalCsv(self._database, options.spill_folder, self._cancel, self._warnings.append)
 
     def __enter__(self) -> Self:
@@ -120,9 +131,64 @@ class Session:
                     "only a single SELECT, PIVOT, DESCRIBE or SUMMARIZE is allowed here", ExitCode.USAGE
                 )
             for statement, has_rows in zip(statements, queries, strict=True):
-                relation = self._relation(without_ending(statement.query))
+                self._statement = without_ending(statement.query)
+                relation = self._bound(self._statement)
+                self._warn_of_text(self._statement)
                 if has_rows or relation.columns not in _STATUS_COLUMNS:
                     yield self._result(relation, as_json=as_json)
+
+    def _bound(self, sql: str) -> duckdb.DuckDBPyRelation:
+        """Return a statement's relation. One that takes a time or a struct for text, as with LIKE, is valid
+        only with the basic types, and gets those.
+        """
+        usual = _table_options(self._options.table_options)
+        if self._table_options["types"] != usual["types"]:
+            self._close_topics(usual)
+        try:
+            return self._relation(sql)
+        except (duckdb.BinderException, duckdb.ConversionException) as error:
+            if not self._has_rich_columns or "Referenced column" in str(error):
+                raise
+            self._close_topics(usual | {"types": "basic", "key_serializer": None})
+            try:
+                relation = self._relation(sql)
+            except duckdb.Error:
+                self._close_topics(usual)
+                raise error from None
+            self._warnings.append(
+                "The query does not fit the columns' full types, so it ran with the basic ones, in which "
+                f"times, lists and structs are text and prices are doubles ({str(error).splitlines()[0]})"
+            )
+            return relation
+
+    def _close_topics(self, table_options: dict[str, Any]) -> None:
+        """Drop the topics' views, so that the next statement opens them with these options."""
+        self._drop_narrow_view()
+        for topic, schema in product(self._opened, (_TOPIC_SCHEMA, "memory.log", "memory.latest")):
+            self._database.execute(f"drop view if exists {schema}.{quoted(topic)}")
+        self._opened.clear()
+        self._text_uses.clear()
+        self._table_options, self._has_rich_columns = table_options, False
+
+    def _warn_of_text(self, sql: str) -> None:
+        # Another connection, because a statement on this one would end a result that has not been read.
+        with self._database.cursor() as parser:
+            for uses, notice in self._text_uses.values():
+                if uses.is_compared(parser, sql):
+                    self._warn(notice)
+
+    def _warn(self, notice: Notice) -> None:
+        self._warnings.append(self._sentence(notice))
+
+    def _sentence(self, notice: Notice) -> str:
+        text = notice.problem[0].upper() + notice.problem[1:]
+        if not notice.columns:
+            return f"{text}."
+        declared = declarations_text(notice.columns)
+        if self._options.is_restricted:
+            nulls = ', and select "Read values that do not fit as NULL"' if notice.needs_nulls else ""
+            return f'{text}. Declare {declared} under "Column types"{nulls}.'
+        return f"{text}. Use --columns {shlex.quote(declared)}{' --on-error null' * notice.needs_nulls}."
 
     def _relation(self, sql: str) -> duckdb.DuckDBPyRelation:
         self._drop_narrow_view()
@@ -210,8 +276,16 @@ class Session:
         return None
 
     def _table(self, topic: str, **options: Any) -> TopicTable:
-        table = TopicTable(self._client, topic, cancel=self._cancel, **self._options.table_options, **options)
+        options |= self._table_options
+        table = TopicTable(self._client, topic, cancel=self._cancel, on_notice=self._warn, **options)
         self._tables.append(table)
+        self._text_uses = {key: each for key, each in self._text_uses.items() if key[0] != topic}
+        for column, details in fields_of(table).items():
+            is_rich = details.origin != "declared" and details.type.kind not in _BASIC_KINDS
+            self._has_rich_columns |= is_rich and options["types"] == "full"
+            for name, notice, is_code in details.lookalikes:
+                uses = TextUses(column if name == details.name else name, is_code=is_code)
+                self._text_uses[topic, column, name] = uses, notice
         return table
 
     def _drop_narrow_view(self) -> None:
@@ -264,17 +338,40 @@ class Session:
             if failure is not None:
                 raise as_command_error(failure) from failure
             is_usage = isinstance(error, duckdb.ParserException | duckdb.BinderException)
-            raise CommandError(str(error), ExitCode.USAGE if is_usage else ExitCode.FAILED) from error
+            message = "\n".join([str(error), *self._advice(error)])
+            raise CommandError(message, ExitCode.USAGE if is_usage else ExitCode.FAILED) from error
+
+    def _advice(self, error: Exception) -> list[str]:
+        """Return the sentences that explain an error which the columns' types may have caused."""
+        if isinstance(error, duckdb.BinderException) and "VARCHAR" in str(error):
+            uses = self._text_uses.values()
+            return [self._sentence(notice) for each, notice in uses if each.is_mentioned(self._statement)]
+        if "Conversion Error" in str(error) and self._has_rich_columns:
+            how = (
+                'declare NAME=text under "Column types"'
+                if self._options.is_restricted
+                else "use --types basic"
+            )
+            return [f"To read a column of times, UUIDs or structs as text, {how}."]
+        return []
 
     def _column_error_text(self, error: ColumnError) -> str:
+        declared = declarations_text({error.field: error.fitting_type})
         if self._options.is_restricted:
+            declare = f'declare {declared} under "Column types", ' if error.field else ""
             return (
-                f'{error.problem}; select "Read values that do not fit as NULL", or use the column _value, '
-                "which has the whole record, as in try(_value->>'name')"
+                f'{error.problem}; {declare}select "Read values that do not fit as NULL", or use the column '
+                "_value, which has the whole record, as in try(_value->>'name')"
             )
-        column = shlex.quote(f"{error.field}={error.fitting_type}")
-        declare = f"--columns {column} to keep such values, or " if error.field else ""
+        declare = f"--columns {shlex.quote(declared)} to keep such values, or " if error.field else ""
         return f"{error.problem}; use {declare}--on-error null to read them as NULL"
+
+
+def _table_options(given: dict[str, Any]) -> dict[str, Any]:
+    options = {"types": "full"} | given
+    if options["types"] == "full" and (for_keys := getattr(given.get("value_serializer"), "for_keys", None)):
+        options.setdefault("key_serializer", for_keys())
+    return options
 
 
 def _word(name: str) -> str:

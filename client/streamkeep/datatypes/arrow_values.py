@@ -108,7 +108,7 @@ def column_types(schema: pa.Schema) -> dict[str, ColumnType]:
             types[field.name] = _field_type(field, 0)
         except TypeError as error:
             raise ValueError(
-                f"column {field.name!r} has {error}, which a record cannot represent; convert it to text"
+                f"column {field.name!r} has {error}, which records cannot hold; convert it to text"
             ) from None
     return types
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from datetime import timedelta
 from decimal import Decimal
 from itertools import chain
@@ -162,6 +162,19 @@ class Shape:
         if kinds - {"infinite time"} and kinds <= _TIMES | {"other time"}:
             return "times", self._time_type(kinds)
         return None
+
+    def text_parts(self, column_type: ColumnType, name: str) -> Iterator[tuple[str, Shape]]:
+        """Yield the name and the shape of each part of a column that is read as text. Items have the name of
+        their list. Objects that are read as JSON text are searched too, because SQL can extract from them.
+        """
+        if column_type == TEXT:
+            yield name, self
+        for member, shape in self.members.items():
+            yield from shape.text_parts(column_type.members.get(member, TEXT), member)
+        if self._items:
+            yield from self._items.text_parts(
+                column_type.children[-1] if column_type.children else TEXT, name
+            )
 
     @property
     def has_placeholders(self) -> bool:
@@ -328,7 +341,7 @@ def _are_member_names(names: Collection[str], limit: int) -> bool:
 
 
 def _merged(first: ColumnType, second: ColumnType) -> ColumnType:
-    """Return a type for the values of two versions of a schema. Their parts are merged by their own shapes."""
+    """Return a type for the values of two versions of a schema. Each part has its own shape."""
     kinds = {first.kind, second.kind}
     if first == second or kinds in ({"struct"}, {"list"}):
         return first

@@ -57,7 +57,7 @@ def typed_message(message: Message) -> tuple[ColumnType, Any]:
 
 
 def message_json(message: Message) -> Any:
-    """Return a message in Protobuf's JSON mapping, with Confluent's decimals as numbers. Raises ValueError."""
+    """Return a message in Protobuf's JSON mapping, but Confluent's decimals as numbers."""
     pool: Any = message.DESCRIPTOR.file.pool
     try:
         mapped = MessageToDict(
@@ -124,7 +124,9 @@ def _message(descriptor: Any, within: tuple[str, ...], parts: Iterator[int]) -> 
 def _field(field: Any, within: tuple[str, ...], parts: Iterator[int]) -> Reading:
     if field.message_type and field.message_type.GetOptions().map_entry:
         (key, _), (item, read) = (_single(each, within, parts) for each in field.message_type.fields)
-        return map_type(key, item), lambda entries: {_key(each): read(entries[each]) for each in sorted(entries)}
+        return map_type(key, item), lambda entries: {
+            _key(each): read(entries[each]) for each in sorted(entries)
+        }
     item, read = _single(field, within, parts)
     return (list_type(item), lambda items: list(map(read, items))) if field.is_repeated else (item, read)
 

@@ -55,11 +55,9 @@ def avro_type(schema: Any, named: Mapping[str, Any]) -> ColumnType:
         kind, inside = schema["type"], (*within, schema.get("name", ""))
         if kind in ("record", "error"):
             return struct_type({each["name"]: visit(each["type"], inside) for each in schema["fields"]})
-        if kind == "array":
-            return list_type(visit(schema["items"], inside))
         if kind == "map":
             return map_type(TEXT, visit(schema["values"], inside))
-        return _avro_scalar(schema)
+        return list_type(visit(schema["items"], inside)) if kind == "array" else _avro_scalar(schema)
 
     return visit(schema, ())
 

@@ -56,9 +56,8 @@ def moment_of(value: object) -> Moment | None:
     if isinstance(value, Ticks):
         return Moment(value.kind, value * value.unit_ns)
     if isinstance(value, datetime):
-        if value.utcoffset() is None:
-            return Moment("local_timestamp", nanoseconds_in(value - _EPOCH))
-        return Moment("timestamp", nanoseconds_in(value - _EPOCH.replace(tzinfo=UTC)))
+        kind, zone = ("local_timestamp", None) if value.utcoffset() is None else ("timestamp", UTC)
+        return Moment(kind, nanoseconds_in(value - _EPOCH.replace(tzinfo=zone)))
     if isinstance(value, date):
         return Moment("date", nanoseconds_in(value - _EPOCH.date()))
     if isinstance(value, time) and value.tzinfo is None:
@@ -94,7 +93,7 @@ def interval_of(value: object) -> tuple[int, int, int] | None:
 
 
 def interval_text(interval: tuple[int, int, int]) -> str:
-    """Format months, days and nanoseconds as an ISO 8601 duration. If their signs differ, each keeps its own."""
+    """Format months, days and nanoseconds as an ISO 8601 duration. Their signs may differ."""
     sign = -1 if max(interval) <= 0 and any(interval) else 1
     months, days, nanoseconds = (sign * part for part in interval)
     seconds = f"{Decimal(nanoseconds).scaleb(-9).normalize():f}"

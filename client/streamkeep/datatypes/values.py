@@ -29,7 +29,7 @@ encode = msgspec.json.Encoder(decimal_format="number", enc_hook=_encodable).enco
 
 
 def encode_decoded(value: Any) -> bytes:
-    """Encode a value that may contain floats. NaN and infinities become strings, where `encode` writes null."""
+    """Encode a value with floats. NaN and infinities become strings, where `encode` writes null."""
     data = encode(value)
     return encode(with_quoted_floats(value)) if b"null" in data else data
 
@@ -62,7 +62,7 @@ def decode_leniently(data: bytes) -> Any:
 
 
 def compact(data: bytes) -> bytes:
-    """Return JSON text on one line, with its numbers as they are written. Raises ValueError if it is invalid."""
+    """Return JSON text on one line, with its numbers as they are written. Raises ValueError."""
     try:
         text = quote_non_finite(data.removeprefix(BOM_UTF8))
         text.decode()

@@ -20,7 +20,7 @@ from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, parse_type
 from streamkeep.datatypes.inference import MAX_MEMBERS, Shape
 from streamkeep.datatypes.values import encode
 from streamkeep.tables.formats import Formats
-from streamkeep.tables.notices import Notice, text_notice
+from streamkeep.tables.notices import Lookalike, lookalikes
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -36,16 +36,13 @@ BINARY = ColumnType("binary")
 class Field:
     """A field of the records' values, or their key, and the type of its column.
 
-    The type is NULL if the sample had only nulls, and the column is then text. `if_ordered` is the warning
-    for a query that orders a text column of numbers or times. `is_code` means that those are plain integers,
-    for which at least a test of equality gives the right answer.
+    The type is NULL if the sample had only nulls, and the column is then text.
     """
 
     name: str
     type: ColumnType
     origin: Origin
-    if_ordered: Notice | None = None
-    is_code: bool = False
+    lookalikes: tuple[Lookalike, ...] = ()
 
     @property
     def arrow_type(self) -> pa.DataType:
@@ -142,7 +139,9 @@ class Sample:
         fields that never appeared, and then RECORD_COLUMNS.
         """
         self._warn_of_wrong_case()
-        by_name = {name: _field(name, each, each.column_type()) for name, each in self._values.members.items()}
+        by_name = {
+            name: _field(name, each, each.column_type()) for name, each in self._values.members.items()
+        }
         by_name |= {name: Field(name, each, "declared") for name, each in self._declared.items()}
         fields = {column: by_name[name] for name, column in _column_names(list(by_name)).items()}
         if self._key_type:
@@ -162,9 +161,7 @@ class Sample:
 
 def _field(name: str, shape: Shape, column_type: ColumnType) -> Field:
     origin: Origin = "known" if shape.is_known else "inferred"
-    if column_type != TEXT or not (holds := shape.text_holds()):
-        return Field(name, column_type, origin)
-    return Field(name, column_type, origin, text_notice(name, shape), is_code=holds[0] == "integers")
+    return Field(name, column_type, origin, tuple(lookalikes(name, shape, column_type)))
 
 
 def _column_names(names: list[str]) -> dict[str, str]:

@@ -91,7 +91,9 @@ class Decoder:
     looked for and reported.
     """
 
-    def __init__(self, columns: Columns, schema: pa.Schema, on_error: OnError, *, is_whole: bool = False) -> None:
+    def __init__(
+        self, columns: Columns, schema: pa.Schema, on_error: OnError, *, is_whole: bool = False
+    ) -> None:
         self.records_nulled = 0
         """The number of records so far with a field that did not fit its column and was read as null."""
         self.first_error: ColumnError | None = None
@@ -268,7 +270,7 @@ class Decoder:
 
 
 def _holding(number: Any, *, exact: bool) -> ColumnType:
-    """Return a type that holds a number without loss, with text as the last resort. `exact` rules out double."""
+    """Return a type that holds a number without loss, or else text. `exact` rules out double."""
     try:
         column_type = type_of(number)
         if exact:

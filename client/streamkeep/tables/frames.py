@@ -6,7 +6,7 @@ Arrow's own types are checked by `column_types`. The types here have already los
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime, time
 from typing import Any, Protocol
 
@@ -24,7 +24,18 @@ _DUCKDB_SCALAR = re.compile(
 )
 _POLARS_TYPES = {
     *(f"{sign}Int{bits}" for sign in ("", "U") for bits in (8, 16, 32, 64)),
-    *("Float16", "Float32", "Float64", "Decimal", "Boolean", "String", "Categorical", "Enum", "Binary", "Null"),
+    *(
+        "Float16",
+        "Float32",
+        "Float64",
+        "Decimal",
+        "Boolean",
+        "String",
+        "Categorical",
+        "Enum",
+        "Binary",
+        "Null",
+    ),
     *("Date", "Time", "Datetime", "Duration", "List", "Array", "Struct", "Map", "Extension"),
 }
 
@@ -49,7 +60,9 @@ def arrow_reader(table: ArrowStream) -> tuple[pa.RecordBatchReader, dict[str, Co
         reader = pa.RecordBatchReader.from_stream(table)
     except (pa.ArrowException, OverflowError) as error:
         if "non-struct" in str(error):
-            raise ValueError("expected a table, not a single column; convert a Series with to_frame()") from None
+            raise ValueError(
+                "expected a table, not a single column; convert a Series with to_frame()"
+            ) from None
         if ("pandas", "DataFrame") in classes:
             _name_pandas_column(table)
         raise
@@ -69,7 +82,7 @@ def _check_duckdb(relation: Any) -> dict[str, ColumnType]:
                 )
             if not _DUCKDB_SCALAR.fullmatch(part.id):
                 raise ValueError(
-                    f"column {name!r} has the type {part}, which a record cannot represent; cast it to VARCHAR"
+                    f"column {name!r} has the type {part}, which records cannot hold; cast it to VARCHAR"
                 )
     return {name: ColumnType("uuid") for name, column_type in columns if column_type.id == "uuid"}
 
@@ -89,7 +102,7 @@ def _check_polars(frame: Any) -> None:
         for part in parts:
             if (kind := part.base_type().__name__) not in _POLARS_TYPES:
                 raise ValueError(
-                    f"column {name!r} has the Polars type {kind}, which a record cannot represent; convert it "
+                    f"column {name!r} has the Polars type {kind}, which records cannot hold; convert it "
                     "to text, as with map_elements(str, return_dtype=polars.String)"
                 )
             parts += [each.dtype for each in getattr(part, "fields", ())]
@@ -113,27 +126,29 @@ def _check_pandas(frame: Any, schema: pa.Schema) -> None:
     for name, column in (*frame.items(), *levels):
         values = getattr(column.dtype, "categories", column)
         index = schema.get_field_index(str(name))
-        if values.dtype == object and index >= 0 and re.search("date|time", str(schema.field(index).type)):
-            if problem := _lost_part(list(values), schema.field(index).type):
-                raise ValueError(f"column {name!r} has {problem}; convert them to text")
+        kind = schema.field(index).type if index >= 0 else pa.null()
+        has_times = values.dtype == object and re.search("date|time", str(kind))
+        if has_times and (problem := next(_lost_parts(list(values), kind), None)):
+            raise ValueError(f"column {name!r} has {problem}; convert them to text")
 
 
-def _lost_part(values: list[Any], kind: pa.DataType) -> str | None:
-    values = [each for each in values if each is not None and (hasattr(each, "__len__") or each == each)]  # noqa: PLR0124
+def _lost_parts(values: list[Any], kind: pa.DataType) -> Iterator[str]:
+    # NaT, which stands for null, is a datetime that is not equal to itself.
+    times = [each for each in values if isinstance(each, datetime | time) and each == each]  # noqa: PLR0124
     if pa.types.is_dictionary(kind):
-        return _lost_part(values, kind.value_type)
-    if pa.types.is_struct(kind):
-        members = (_lost_part([each.get(field.name) for each in values], field.type) for field in kind)
-        return next(filter(None, members), None)
-    if pa.types.is_list(kind):
-        return _lost_part([item for each in values for item in each], kind.value_type)
-    if pa.types.is_time(kind) and any(isinstance(each, time) and each.tzinfo for each in values):
-        return "times of day with a zone, which would be lost"
-    if pa.types.is_date(kind) and any(isinstance(each, datetime) for each in values):
-        return "both dates and times, and the times would be cut off"
-    if pa.types.is_timestamp(kind) and len({getattr(each, "tzinfo", None) is None for each in values}) > 1:
-        return "times both with and without a zone"
-    return None
+        yield from _lost_parts(values, kind.value_type)
+    elif pa.types.is_struct(kind):
+        for field in kind:
+            yield from _lost_parts([it.get(field.name) for it in values if isinstance(it, dict)], field.type)
+    elif pa.types.is_list(kind):
+        items = [item for each in values if isinstance(each, Iterable) for item in each]
+        yield from _lost_parts(items, kind.value_type)
+    elif pa.types.is_time(kind) and any(each.tzinfo for each in times):
+        yield "times of day with a zone, which would be lost"
+    elif pa.types.is_date(kind) and times:
+        yield "both dates and times, and the times would be cut off"
+    elif pa.types.is_timestamp(kind) and len({each.tzinfo is None for each in times}) > 1:
+        yield "times both with and without a zone"
 
 
 def _check_pandas_columns(schema: pa.Schema) -> None:

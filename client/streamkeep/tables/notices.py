@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
+from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.inference import Shape
 from streamkeep.datatypes.values import excerpt
 
@@ -34,15 +36,33 @@ class Notice:
 OnNotice = Callable[[Notice], None]
 
 
-def text_notice(name: str, shape: Shape) -> Notice | None:
-    """Return the warning for ordering a text field, or None unless its values look like numbers or times."""
-    if (found := shape.text_holds()) is None:
-        return None
-    holds, fitting = found
-    problem = f"{excerpt(name)} holds {holds} but is a text column, so it is compared letter by letter"
-    if fitting is None:
-        return Notice(f"{problem}; convert it, as with strptime in SQL")
-    return Notice(problem, {name: str(fitting)}, needs_nulls=shape.has_placeholders)
+class Lookalike(NamedTuple):
+    """A text column, or a text member of one, whose values look like numbers or times.
+
+    `notice` is the warning for a query that orders it. `is_code` means that the values are plain integers,
+    for which at least a test of equality gives the right answer.
+    """
+
+    name: str
+    notice: Notice
+    is_code: bool
+
+
+def lookalikes(field: str, shape: Shape, column_type: ColumnType) -> Iterator[Lookalike]:
+    """Yield the parts of a field that are read as text although they look like numbers or times."""
+    for name, part in shape.text_parts(column_type, field):
+        if (found := part.text_holds()) is None:
+            continue
+        holds, fitting = found
+        subject = excerpt(field) if name == field else f"{excerpt(name)} in {excerpt(field)}"
+        problem = f"{subject} holds {holds} but is text, so it is compared letter by letter"
+        if fitting is None:
+            notice = Notice(f"{problem}; make it a timestamp first, as with strptime in SQL")
+        elif part is shape:
+            notice = Notice(problem, {field: str(fitting)}, needs_nulls=shape.has_placeholders)
+        else:
+            notice = Notice(f"{problem}; cast it to {fitting} first")
+        yield Lookalike(name, notice, is_code=holds == "integers")
 
 
 def missed_notice(topic: str, missed: Mapping[str, str]) -> Notice:
@@ -57,9 +77,12 @@ def missed_notice(topic: str, missed: Mapping[str, str]) -> Notice:
 
 
 def withheld_notice(topic: str, partitions: Sequence[int], offsets: int) -> Notice:
-    listed = ", ".join(map(str, partitions[:MAX_NAMED])) + (" and more" if len(partitions) > MAX_NAMED else "")
+    listed = ", ".join(map(str, partitions[:MAX_NAMED])) + (
+        " and more" if len(partitions) > MAX_NAMED else ""
+    )
+    records = f"{offsets:,} {'record' if offsets == 1 else 'records'}"
+    where = f"{'partition' if len(partitions) == 1 else 'partitions'} {listed}"
     return Notice(
-        f"an open transaction holds back up to {offsets:,} {'record' if offsets == 1 else 'records'} of topic "
-        f"{topic} ({'partition' if len(partitions) == 1 else 'partitions'} {listed}), which the answer leaves "
-        "out; read again when it has ended"
+        f"an open transaction holds back up to {records} of topic {topic} ({where}), which the answer "
+        "leaves out; read again when it has ended"
     )

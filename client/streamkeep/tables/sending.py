@@ -125,14 +125,18 @@ class _Encoder:
         reader, implied = (table, {}) if isinstance(table, TopicTable) else arrow_reader(table)
         names = reader.schema.names
         self.rows_sent = 0
-        self._declared = implied | {name: each for name, each in declared.items() if name not in RECORD_COLUMNS}
+        self._declared = implied | {
+            name: each for name, each in declared.items() if name not in RECORD_COLUMNS
+        }
         self._key = (key,) if isinstance(key, str) else tuple(key or ())
         if key is None and "_key" in names:
             self._key = ("_key",)
         self._timestamp = "_timestamp" if timestamp is None and "_timestamp" in names else timestamp
         used = [name for name in (*self._key, self._timestamp, *self._declared) if name is not None]
         _check_names(names, used)
-        self._fields = [name for name in names if name not in RECORD_COLUMNS and not UNNAMED_INDEX.match(name)]
+        self._fields = [
+            name for name in names if name not in RECORD_COLUMNS and not UNNAMED_INDEX.match(name)
+        ]
         self._types = column_types(reader.schema) | self._declared
         self._nulled: set[str] = set()
         """The columns in which a NaN has been sent as null."""
@@ -197,7 +201,9 @@ class _Encoder:
                 except CONVERSION_ERRORS as error:
                     declared = f" as {self._declared[name]}" if name in self._declared else ""
                     row = self.rows_sent + index
-                    raise ValueError(f"row {row}: column {name!r} cannot be sent{declared}: {error}") from None
+                    raise ValueError(
+                        f"row {row}: column {name!r} cannot be sent{declared}: {error}"
+                    ) from None
             raise
 
     def _json_values(self, name: str, array: pa.Array) -> list[Any]:
@@ -209,7 +215,9 @@ class _Encoder:
                 array = pc.if_else(is_nan, None, array)
                 if name not in self._nulled:
                     self._nulled.add(name)
-                    _logger.warning("NaN in column %r is sent as null; declare it as 'double' to keep it", name)
+                    _logger.warning(
+                        "NaN in column %r is sent as null; declare it as 'double' to keep it", name
+                    )
         return json_values(array)
 
     def _values(self, batch: pa.RecordBatch, columns: dict[str, list[Any]]) -> list[bytes | None]:

@@ -278,11 +278,13 @@ class TopicTable:
 
     def _warn_of_text(self, predicate: Predicate | None) -> None:
         for name, field in fields_of(self).items():
-            if predicate is not None and field.if_ordered and predicate.orders(name):
-                self._notify(field.if_ordered)
+            if predicate is not None and field.lookalikes and predicate.orders(name):
+                self._notify(field.lookalikes[0].notice)
 
     def _warn_of_transactions(self, ranges: Ranges, withheld: Ranges) -> None:
-        if reached := [at for at, hidden in withheld.items() if at in ranges and ranges[at].stop >= hidden.start]:
+        if reached := [
+            at for at, hidden in withheld.items() if at in ranges and ranges[at].stop >= hidden.start
+        ]:
             count = sum(len(withheld[each]) for each in reached)
             self._notify(withheld_notice(self._topic, [each.partition for each in reached], count))
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import math
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Literal, TypeAlias
@@ -20,6 +20,7 @@ from streamkeep.connect.records import Record
 from streamkeep.connect.settings.definition import Definition
 from streamkeep.connect.settings.plugins import load_object
 from streamkeep.connect.settings.schema import build, suggestion
+from streamkeep.datatypes.declarations import TYPES_HEADER, ColumnType, published_types, types_header
 from streamkeep.datatypes.times import TimeError, check_formats, format_of, iso_text, read_date, read_instant
 from streamkeep.user_functions import GENERATOR, PLAIN, kind_of
 
@@ -30,9 +31,12 @@ Row: TypeAlias = dict[str, Raw]
 _ROW = msgspec.json.Decoder(Row)
 _NULL = Raw(b"null")
 _MAX_DIGITS = 100
+_CAST_KINDS = {"int": "integer", "float": "double", "string": "text", "bool": "boolean"}
 
 
 class _RowTransform(ABC):
+    fields: Collection[str]
+
     def __call__(self, record: Record) -> Record:
         if record.value is not None:
             try:
@@ -40,7 +44,14 @@ class _RowTransform(ABC):
             except msgspec.DecodeError as error:
                 raise Rejected(f"the value is not a JSON object: {error}") from None
             record.value = msgspec.json.encode(self.edit(row))
+        if published := published_types(record.headers):
+            header = types_header(self.retype(published.members))
+            record.headers = [header if each[0] == TYPES_HEADER else each for each in record.headers]
         return record
+
+    def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
+        """Return the published types of the edited row. By default, the edited fields lose theirs."""
+        return {name: each for name, each in types.items() if name not in self.fields}
 
     @abstractmethod
     def edit(self, row: Row) -> dict[str, Any]: ...
@@ -58,6 +69,9 @@ class Rename(_RowTransform):
         if len(renamed) < len(row):
             raise Rejected("renaming would give two fields the same name")
         return renamed
+
+    def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
+        return {self.fields.get(name, name): each for name, each in types.items()}
 
 
 @dataclass(frozen=True)
@@ -108,6 +122,9 @@ class Cast(_RowTransform):
                 except (ValueError, ArithmeticError, KeyError):
                     raise Rejected(f"field {name!r} cannot be cast to {kind}") from None
         return edited
+
+    def retype(self, types: dict[str, ColumnType]) -> dict[str, ColumnType]:
+        return types | {name: ColumnType(_CAST_KINDS.get(kind, kind)) for name, kind in self.fields.items()}
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from streamkeep.connect.connectors.postgres.decoding.pgoutput import (
     Relation,
     Truncate,
 )
+from streamkeep.connect.connectors.postgres.decoding.values import Reading
 from streamkeep.connect.connectors.postgres.offset import changed_entries, load_offset
 from streamkeep.connect.connectors.postgres.replication.assembler import MAX_TRANSACTION_BYTES, Assembler
 
@@ -27,7 +28,7 @@ STORED = {
 
 def resume(stored):
     assembler = Assembler(load_offset(stored))
-    assembler.describe(Relation(1, [Column("id", 23)], None), {"id": int})
+    assembler.describe(Relation(1, [Column("id", 23)], None), {"id": Reading(int)})
     return assembler
 
 

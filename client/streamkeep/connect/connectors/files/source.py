@@ -18,6 +18,7 @@ from streamkeep.connect.connectors.files.reading.listing import File, list_files
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row
 from streamkeep.connect.connectors.files.reading.scanner import Scanner, Step
+from streamkeep.datatypes.declarations import TEXT, types_header
 from streamkeep.datatypes.times import EPOCH, MILLISECOND, TimeError, check_formats, read_instant
 from streamkeep.datatypes.values import decode_object, excerpt, key_of
 from streamkeep_common.errors import InvalidTopicNameError
@@ -160,10 +161,11 @@ class FilesSource(CsvOptions, Source[Offset]):
         if (step := next(steps, None)) is None:
             return None
         records, rejected = [], []
-        file = ("file", step.name.encode())
+        file, declared = ("file", step.name.encode()), self._declared_text(step)
         name = step.name if step.name.isprintable() else repr(step.name)
         for row in step.rows:
-            record = Record(self.topic, row.value, headers=(file, ("line", b"%d" % row.line)))
+            headers, types = (file, ("line", b"%d" % row.line)), row.types or declared
+            record = Record(self.topic, row.value, headers=(*headers, types) if types else headers)
             if error := row.error or self._set_key_and_time(record, row):
                 rejected.append((record, f"{name}, line {row.line}: {error}"))
             else:
@@ -171,6 +173,14 @@ class FilesSource(CsvOptions, Source[Offset]):
         if step.error:
             rejected.append((Record(self.topic, b"", headers=(file,)), f"{name}, {step.error}"))
         return Batch(records, msgspec.to_builtins(step.changes), rejected=rejected)
+
+    def _declared_text(self, step: Step) -> tuple[str, bytes] | None:
+        """Return the header that publishes which columns of a CSV file are declared as text, if any are. The
+        values show every other type.
+        """
+        names = [name for each in step.changes.values() if each and each.table for name in each.table.names]
+        texts = [name for name in names if name and self.types.get(name, self.types.get("*")) == "text"]
+        return types_header(dict.fromkeys(texts, TEXT)) if texts else None
 
     def _set_key_and_time(self, record: Record, row: Row) -> str | None:
         """Set the record's key and timestamp from the row's fields. Return an error message if that fails."""

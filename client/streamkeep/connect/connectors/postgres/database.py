@@ -17,8 +17,8 @@ from streamkeep.connect import Refused, Unavailable
 from streamkeep.connect.connectors.postgres.decoding.pgoutput import Column, Row, TypeName
 from streamkeep.connect.connectors.postgres.decoding.values import (
     OUTPUT_SETTINGS,
-    Converter,
     DerivedType,
+    Reading,
     Types,
 )
 from streamkeep.connect.connectors.postgres.offset import StoredType
@@ -84,7 +84,7 @@ class Database:
         self.connection = connection
         self.major_version = connection.info.server_version // 10_000
         self.encoding = connection.info.parameter_status("server_encoding")
-        self._converters: dict[int, Converter] = {}
+        self._readings: dict[int, Reading] = {}
         self._remembered_types: dict[int, DerivedType] = {}
 
     @property
@@ -141,7 +141,7 @@ class Database:
         """Infer how to convert values of a PostgreSQL type that has been dropped and is no longer in the
         catalog. Only the type's name from the replication stream is left to go by. Does nothing if the type
         still exists or is already known."""
-        if named.oid in self._remembered_types or named.oid in self._converters:
+        if named.oid in self._remembered_types or named.oid in self._readings:
             return
         if dropped := await self.row(_DROPPED_TYPE, named.oid, named.schema or "pg_catalog", named.name):
             if dropped.base:
@@ -149,13 +149,13 @@ class Database:
             elif named.name.startswith("_"):
                 self._remembered_types[named.oid] = DerivedType(_TEXT_OID, ",")
 
-    async def converters(self, columns: Sequence[Column]) -> dict[str, Converter]:
-        if unknown := [oid for _, oid in columns if oid not in self._converters]:
+    async def readings(self, columns: Sequence[Column]) -> dict[str, Reading]:
+        if unknown := [each.type_oid for each in columns if each.type_oid not in self._readings]:
             bases = [each.base for each in self._remembered_types.values()]
             derived = self._remembered_types | await self.derived_types(unknown + bases)
             types = Types(derived, await self.value("select scale(0::money::numeric)"))
-            self._converters.update({oid: types.converter(oid) for oid in unknown})
-        return {name: self._converters[oid] for name, oid in columns}
+            self._readings.update({oid: types.reading(oid) for oid in unknown})
+        return {name: self._readings[oid].modified(modifier) for name, oid, modifier in columns}
 
 
 class Server:

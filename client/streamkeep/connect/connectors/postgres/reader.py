@@ -190,7 +190,7 @@ class Reader:
             data = received.popleft()
             message = decode(data)
             if isinstance(message, Relation):
-                assembler.describe(message, await self._database.converters(message.columns))
+                assembler.describe(message, await self._database.readings(message.columns))
             elif isinstance(message, TypeName):
                 await self._database.infer_type(message)
             elif isinstance(message, Begin) and message.commit_lsn >= end_lsn:

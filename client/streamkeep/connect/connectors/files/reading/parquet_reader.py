@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from streamkeep.connect.connectors.files.reading.progress import Progress
 from streamkeep.connect.connectors.files.reading.rows import Row, UnreadableError
-from streamkeep.datatypes.arrow_values import json_objects, json_values
+from streamkeep.datatypes.arrow_values import column_types, json_objects, json_values
+from streamkeep.datatypes.declarations import types_header
 from streamkeep.datatypes.times import EPOCH, MILLISECOND, read_instant
 from streamkeep_common.limits import MIB
 
@@ -27,15 +28,17 @@ def parquet_chunks(stream: BufferedIOBase, progress: Progress) -> Iterator[tuple
         file = _open(stream, "ns")
         has_int96 = any(file.schema.column(n).physical_type == "INT96" for n in range(len(file.schema)))
         coarse = _batches(_open(stream, "ms"), progress.lines) if has_int96 else None
+        # A reader takes nanoseconds for INT96 if the values need them, and their years may rule that out.
+        types = types_header(column_types((_open(stream, "us") if has_int96 else file).schema_arrow))
         stream.seek(progress.position)
         while data := stream.read(MIB):
             progress = progress.after(data, 0)
         for batch in _batches(file, progress.lines):
             objects = _objects(batch, next(coarse) if coarse else batch)
-            rows = [_row(line, row) for line, row in enumerate(objects, progress.lines + 1)]
+            rows = [_row(line, row, types) for line, row in enumerate(objects, progress.lines + 1)]
             progress = replace(progress, lines=progress.lines + len(rows))
             yield rows, progress
-    except (pa.ArrowException, OSError, ValueError, msgspec.DecodeError) as error:
+    except (pa.ArrowException, OSError, ValueError, OverflowError, msgspec.DecodeError) as error:
         if isinstance(error, OSError) and error.errno:  # Arrow's corruption errors have no errno
             raise
         raise UnreadableError(f"row {progress.lines + 1}: not readable as Parquet: {error}") from None
@@ -52,9 +55,9 @@ def _open(stream: BufferedIOBase, int96_unit: str) -> pq.ParquetFile:
     )
 
 
-def _row(line: int, fields: dict[str, Any]) -> Row:
+def _row(line: int, fields: dict[str, Any], types: tuple[str, bytes]) -> Row:
     try:
-        return Row(line, msgspec.json.encode(fields))
+        return Row(line, msgspec.json.encode(fields), types=types)
     except TypeError:
         value = msgspec.json.encode(fields, enc_hook=lambda out_of_range: out_of_range.text)
         return Row(line, value, "a date or time is too far in the past or future to be read")

@@ -10,11 +10,14 @@ MAX_ROW_BYTES = MAX_BATCH_BYTES
 
 
 class Row(NamedTuple):
-    """One row of a file. `value` is its JSON or, if `error` is set, its original text."""
+    """One row of a file. `value` is its JSON or, if `error` is set, its original text. `types` is the
+    record header that publishes the types of its fields, if the file has types.
+    """
 
     line: int
     value: bytes
     error: str | None = None
+    types: tuple[str, bytes] | None = None
 
 
 class UnreadableError(Exception):

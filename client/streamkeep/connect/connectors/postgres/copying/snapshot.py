@@ -23,7 +23,7 @@ _MAX_PAGE_ROWS = 2000
 _PAGE_BYTES = 4 * MIB
 # Generated columns are left out unless the replication stream includes them.
 _COLUMNS = """
-select attname, atttypid from pg_attribute
+select attname, atttypid, atttypmod from pg_attribute
 where attrelid = $1 and attnum > 0 and not attisdropped and (attgenerated = '' or attgenerated = 's' and $2)
 order by attnum
 """
@@ -59,11 +59,11 @@ class Snapshot:
     async def layout(self, table: Table) -> Layout:
         rows = await self.database.rows(_COLUMNS, table.oid, table.has_generated_columns)
         columns = [Column(*row) for row in rows]
-        return Layout(table, await self.database.converters(columns))
+        return Layout(table, await self.database.readings(columns))
 
     async def key_layout(self, table: Table) -> Layout:
         columns = [Column(column.name, column.type_oid) for column in table.key]
-        return Layout(table, await self.database.converters(columns))
+        return Layout(table, await self.database.readings(columns))
 
     async def pages(self, layout: Layout, after: Sequence[str] | None = None) -> AsyncIterator[list[Row]]:
         """Yield the table's rows in pages, in key order. To resume an interrupted copy, pass the last key

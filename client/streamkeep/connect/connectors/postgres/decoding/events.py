@@ -7,18 +7,19 @@ from dataclasses import dataclass
 from typing import cast
 
 from streamkeep.connect.connectors.postgres.decoding.pgoutput import UNCHANGED, Begin, Change, Row
-from streamkeep.connect.connectors.postgres.decoding.values import Converter
+from streamkeep.connect.connectors.postgres.decoding.values import Reading
 from streamkeep.connect.connectors.postgres.offset import Table
 
 
 class Layout:
     """The names and types of a table's columns between two schema changes."""
 
-    def __init__(self, table: Table, converters: Mapping[str, Converter]) -> None:
+    def __init__(self, table: Table, readings: Mapping[str, Reading]) -> None:
         self.table = table
-        self.names = list(converters)
+        self.names = list(readings)
         self.key_names = [column.name for column in table.key]
-        self._converters = list(converters.values())
+        self.types = {name: each.column_type for name, each in readings.items()}
+        self._converters = [each.convert for each in readings.values()]
         self._key_indexes = [self.names.index(name) for name in self.key_names]
 
     def values(self, row: Row) -> dict[str, object]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TypeAlias
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -12,6 +13,7 @@ from streamkeep.connect import Record
 from streamkeep.connect.connectors.postgres.decoding.events import Event, Layout
 from streamkeep.connect.connectors.postgres.decoding.pgoutput import format_lsn
 from streamkeep.connect.connectors.postgres.offset import Table
+from streamkeep.datatypes.declarations import ColumnType, struct_type, types_header
 from streamkeep_common.seams import Clock
 
 Values: TypeAlias = Mapping[str, object]
@@ -28,12 +30,17 @@ class Format(ABC):
         self._connector = connector
         self._database = database
         self._clock = clock
+        self._types_headers = WeakKeyDictionary[Layout, tuple[str, bytes]]()
 
     @abstractmethod
     def key(self, layout: Layout, values: Values) -> bytes: ...
 
     @abstractmethod
     def _values(self, event: Event, before: object, after: Values | None) -> Iterable[bytes | None]: ...
+
+    def _field_types(self, layout: Layout) -> Mapping[str, ColumnType]:
+        """Return the types to publish for the fields of the records' values."""
+        return layout.types
 
     def signature(self, table: Table) -> tuple[str, bytes]:
         """Return the record header that identifies this connector and table, among others that may write to
@@ -64,14 +71,17 @@ class Format(ABC):
                 yield Record(topic, value, key, event.transaction.committed_ms, headers)
 
     def _headers(self, event: Event) -> tuple[tuple[str, bytes], ...]:
-        transaction = event.transaction
+        transaction, layout = event.transaction, event.layout
+        if layout not in self._types_headers:
+            self._types_headers[layout] = types_header(self._field_types(layout))
         return (
             ("op", event.op.encode()),
             ("lsn", format_lsn(transaction.commit_lsn).encode()),
             ("xid", b"%d" % transaction.xid),
             ("committed_ms", b"%d" % transaction.committed_ms),
             ("snapshot", b"true" if transaction.xid == SNAPSHOT_XID else b"false"),
-            self.signature(event.layout.table),
+            self.signature(layout.table),
+            self._types_headers[layout],
         )
 
 
@@ -108,6 +118,9 @@ class DebeziumFormat(Format):
             yield _json(envelope)
         if after is None:
             yield None
+
+    def _field_types(self, layout: Layout) -> Mapping[str, ColumnType]:
+        return dict.fromkeys(("before", "after"), struct_type(layout.types))
 
     def _source(self, event: Event) -> Values:
         is_snapshot = event.transaction.xid == SNAPSHOT_XID

@@ -40,6 +40,7 @@ Row: TypeAlias = list[bytes | Unchanged | None]
 class Column(NamedTuple):
     name: str
     type_oid: int
+    type_modifier: int = -1
 
 
 @dataclass(slots=True)
@@ -192,7 +193,7 @@ def _relation(data: bytes, at: int) -> Relation:
     for _ in range(count):
         flags = data[at]
         name, at = _string(data, at + 1)
-        columns.append(Column(name, _COLUMN_TYPE.unpack_from(data, at)[0]))
+        columns.append(Column(name, *_COLUMN_TYPE.unpack_from(data, at)))
         at += _COLUMN_TYPE.size
         if flags & 1:
             identity.append(columns[-1])

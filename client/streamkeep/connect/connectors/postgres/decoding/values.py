@@ -11,6 +11,8 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec import Raw
 
+from streamkeep.datatypes.declarations import ANY, TEXT, ColumnType, decimal_type, list_type
+
 Converter: TypeAlias = Callable[[bytes], object]
 
 OUTPUT_SETTINGS = {
@@ -23,6 +25,8 @@ OUTPUT_SETTINGS = {
 """The PostgreSQL session settings that produce the text formats which this module parses."""
 
 _MONEY = 790
+_NUMERIC = 1700
+_MODIFIER_BASE = 4
 _ESCAPE = re.compile(rb"\\(.)", re.DOTALL)
 
 
@@ -33,12 +37,42 @@ class DerivedType(NamedTuple):
     delimiter: str | None
 
 
+class Reading(NamedTuple):
+    """How to read the values of a PostgreSQL type, and the column type that they have in tables."""
+
+    convert: Converter
+    column_type: ColumnType = ANY
+
+    def modified(self, modifier: int) -> Reading:
+        """Return the reading for a column with this `atttypmod`, which has the size of a `numeric`."""
+        return self._replace(column_type=_sized(self.column_type, modifier - _MODIFIER_BASE))
+
+
+def _sized(column_type: ColumnType, size: int) -> ColumnType:
+    if column_type.kind == "list":
+        return list_type(_sized(column_type.children[0], size))
+    return (
+        decimal_type(size >> 16, size & 0xFFFF)
+        if column_type.kind == "decimal" and size >= 0
+        else column_type
+    )
+
+
 class Types:
     """Provides the value converter for each type in a database. Values of unknown types remain text."""
 
     def __init__(self, derived: Mapping[int, DerivedType], money_scale: int) -> None:
         self._derived = derived
         self._simple: dict[int, Converter] = {**_BUILT_IN, _MONEY: partial(_money, money_scale)}
+
+    def reading(self, oid: int) -> Reading:
+        return Reading(self.converter(oid), self._column_type(oid))
+
+    def _column_type(self, oid: int) -> ColumnType:
+        if oid not in self._derived:
+            return ColumnType(_COLUMN_KINDS[oid]) if oid in _COLUMN_KINDS else TEXT
+        base, delimiter = self._derived[oid]
+        return self._column_type(base) if delimiter is None else list_type(self._column_type(base))
 
     def converter(self, oid: int) -> Converter:
         if oid not in self._derived:
@@ -103,4 +137,19 @@ _BUILT_IN: dict[int, Converter] = {
     1114: _timestamp,
     1184: _timestamp,  # timestamptz
     3802: Raw,  # jsonb
+}
+_COLUMN_KINDS = {
+    16: "boolean",
+    17: "binary",
+    **dict.fromkeys((20, 21, 23, 26), "integer"),
+    **dict.fromkeys((114, 3802), "json"),
+    700: "float",
+    701: "double",
+    **dict.fromkeys((_MONEY, _NUMERIC), "decimal"),
+    1082: "date",
+    1083: "time",
+    1114: "local_timestamp",
+    1184: "timestamp",
+    1186: "interval",
+    2950: "uuid",
 }

@@ -12,14 +12,13 @@ from streamkeep.connect.connectors.postgres.decoding.pgoutput import (
     UNCHANGED,
     Begin,
     Change,
-    Column,
     Commit,
     Keepalive,
     ProtocolError,
     Relation,
     Truncate,
 )
-from streamkeep.connect.connectors.postgres.decoding.values import Converter
+from streamkeep.connect.connectors.postgres.decoding.values import Reading
 from streamkeep.connect.connectors.postgres.offset import Captured, Offset, Table
 from streamkeep_common.limits import KIB, MIB
 
@@ -45,7 +44,7 @@ class Assembler:
         self.offset = offset
         self._ignore_truncate = ignore_truncate
         self._captured = offset.captured
-        self._relations: dict[int, tuple[Relation, Mapping[str, Converter]]] = {}
+        self._relations: dict[int, tuple[Relation, Mapping[str, Reading]]] = {}
         self._described: list[Relation] = []
         """The Relation messages received since the last change."""
         self._layouts: dict[int, Layout | None] = {}
@@ -66,8 +65,8 @@ class Assembler:
         self._layouts.clear()
         self.offset = replace(self.offset, captured=self._captured)
 
-    def describe(self, relation: Relation, converters: Mapping[str, Converter]) -> None:
-        self._relations[relation.oid] = relation, converters
+    def describe(self, relation: Relation, readings: Mapping[str, Reading]) -> None:
+        self._relations[relation.oid] = relation, readings
         self._layouts.pop(relation.oid, None)
         self._described.append(relation)
 
@@ -145,10 +144,10 @@ class Assembler:
 
     def _layout(self, oid: int) -> Layout | None:
         if oid not in self._layouts:
-            relation, converters = self._relations[oid]
+            relation, readings = self._relations[oid]
             table = next((each.table for each in self._captured if each.table.oid == oid), None)
             if table and _has_key_of(relation, table):
-                self._layouts[oid] = Layout(table, converters)
+                self._layouts[oid] = Layout(table, readings)
             else:
                 self._stop_capturing((oid,))
         return self._layouts[oid]
@@ -159,5 +158,7 @@ class Assembler:
 
 
 def _has_key_of(relation: Relation, table: Table) -> bool:
-    key = {Column(column.name, column.type_oid) for column in table.key}
-    return key <= set(relation.columns) if relation.identity is None else key == set(relation.identity)
+    key = {(column.name, column.type_oid) for column in table.key}
+    if relation.identity is None:
+        return key <= {(column.name, column.type_oid) for column in relation.columns}
+    return key == {(column.name, column.type_oid) for column in relation.identity}

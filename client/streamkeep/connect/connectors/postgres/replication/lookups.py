@@ -59,15 +59,15 @@ async def _fetch(database: Database, table: Table, events: Sequence[Event]) -> N
     keys, given = _given_keys(table)
     joined = f"{keys} left join {from_clause(table)} t on {order.equal(order.columns, order.typed(given))}"
     columns, rows = await database.texts(f"select t.* from {joined} order by given.n", *_key_arrays(events))
-    converters = await database.converters(columns)
+    readings = await database.readings(columns)
     for event, row in zip(events, rows, strict=True):
-        current, fetched = dict(zip(converters, row, strict=True)), {}
+        current, fetched = dict(zip(readings, row, strict=True)), {}
         for index, name in enumerate(event.layout.names):
             if event.new[index] is UNCHANGED and isinstance(text := current.get(name), bytes):
                 if database.may_send_invalid_text and not is_utf8([text]):
                     event.new[index] = text  # The reader rejects the event.
                 else:
-                    fetched[name] = converters[name](text)
+                    fetched[name] = readings[name].convert(text)
         event.fetched = fetched
 
 
