@@ -7,11 +7,13 @@ lenient. It drops the UTC offset of a `timestamp`, guesses the order in 01/02/20
 from __future__ import annotations
 
 import re
+from decimal import Decimal
 from functools import partial
 
 import msgspec
 
 from streamkeep.connect.connectors.sql.rows import NULL, Converter, text_of
+from streamkeep.datatypes.ticks import interval_of
 from streamkeep.datatypes.times import read_date, read_instant, read_time, read_time_of_day
 
 TIME_OUTPUTS = ("date_out", "timestamp_out", "timestamptz_out")
@@ -44,6 +46,13 @@ def time_of_day_literal(value: bytes, *, keeps_offset: bool) -> str:
     if _END_OF_DAY.match(text := text_of(value)) and (keeps_offset or _END_OF_DAY.fullmatch(text)):
         return text
     return read_time_of_day(text, keeps_offset=keeps_offset).isoformat()
+
+
+def interval_literal(value: bytes) -> str:
+    """Give each part of a negative ISO 8601 duration its own sign, as PostgreSQL requires."""
+    if not (text := text_of(value)).startswith("-P") or (parts := interval_of(text)) is None:
+        return text
+    return f"P{parts[0]}M{parts[1]}DT{Decimal(parts[2]).scaleb(-9):f}S"
 
 
 def ranges_literal(convert: Converter, value: bytes) -> str:

@@ -17,10 +17,12 @@ from streamkeep.connect.connectors.sql.dialect import Dialect, binary_of
 from streamkeep.connect.connectors.sql.literals import (
     TIME_OUTPUTS,
     array_literal,
+    interval_literal,
     ranges_literal,
     time_literal,
     time_of_day_literal,
 )
+from streamkeep.connect.connectors.sql.rounding import postgresql_rounding
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Run, Table, text_of
 from streamkeep.datatypes.times import TimeFormats, format_of
 
@@ -36,13 +38,15 @@ _MONEY_MARK = "select coalesce(substring(1.5::money::text from '1(.)5'), '.')"
 # Domains are skipped. `rngmultitypid` is read through JSON because PostgreSQL 13 lacks that column.
 # The LIMIT makes the planner use the index of pg_type.
 _COLUMNS = """
-select attname, outputs, delimiters, attnotnull and not atthasdef and attidentity = '', attgenerated <> ''
+select attname, outputs, delimiters, attnotnull and not atthasdef and attidentity = '', attgenerated <> '',
+    greatest(atttypmod, modifier)
 from pg_attribute, lateral (
     with recursive nested as (
-        select 0 depth, oid, typtype, typcategory, typbasetype, typelem, typoutput, typdelim
+        select 0 depth, oid, typtype, typcategory, typbasetype, typelem, typoutput, typdelim, typtypmod
         from pg_type where oid = atttypid
         union all
-        select depth + 1, t.oid, t.typtype, t.typcategory, t.typbasetype, t.typelem, t.typoutput, t.typdelim
+        select depth + 1, t.oid, t.typtype, t.typcategory, t.typbasetype, t.typelem, t.typoutput, t.typdelim,
+            greatest(n.typtypmod, t.typtypmod)
         from nested n, lateral (select * from pg_type where oid = case
             when n.typtype = 'd' then n.typbasetype
             when n.typtype = 'r' then (select rngsubtype from pg_range where rngtypid = n.oid)
@@ -51,7 +55,7 @@ from pg_attribute, lateral (
             when n.typcategory = 'A' then n.typelem end limit 1) t
     )
     select array_agg(typoutput::text order by depth) outputs,
-           array_agg(typdelim::text order by depth) delimiters
+           array_agg(typdelim::text order by depth) delimiters, max(typtypmod) modifier
     from nested where typtype <> 'd'
 ) types
 where attrelid = to_regclass($1) and attnum > 0 and not attisdropped order by attnum
@@ -167,8 +171,9 @@ class PostgresDialect(Dialect):
                 required,
                 generated,
                 _KINDS.get(outputs[0], "scalar"),
+                postgresql_rounding(outputs[-1], modifier),
             )
-            for column, outputs, delimiters, required, generated in found
+            for column, outputs, delimiters, required, generated, modifier in found
         }
         return (
             Table(name, columns, tuple(self._texts(_PRIMARY_KEY, self._qualified(name)))) if found else None
@@ -326,7 +331,8 @@ class PostgresDialect(Dialect):
             return partial(time_literal, output, time_format)
         if output in ("time_out", "timetz_out"):
             return partial(time_of_day_literal, keeps_offset=output == "timetz_out")
-        return bytes.decode if output in ("json_out", "jsonb_out") else text_of
+        others: dict[str, Converter] = {"json_out": bytes.decode, "jsonb_out": bytes.decode}
+        return interval_literal if output == "interval_out" else others.get(output, text_of)
 
     def _qualified(self, name: str) -> str:
         return f"{quote(self._schema)}.{quote(name)}" if self._schema else quote(name)

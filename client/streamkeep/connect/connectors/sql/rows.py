@@ -30,6 +30,8 @@ class Column(NamedTuple):
     is_generated: bool
     kind: Literal["scalar", "text", "json", "untyped"] = "scalar"
     """The category of the column's type, which decides how a record key is parsed. `json` includes arrays."""
+    rounds: Callable[[bytes], bool] | None = None
+    """Returns whether the database rounds a value, for a column that may do so without an error."""
 
 
 @dataclass(frozen=True)

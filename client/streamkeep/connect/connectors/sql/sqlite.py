@@ -19,6 +19,7 @@ from streamkeep.connect.connectors.sql.dialect import (
     integer_of,
     parsed,
 )
+from streamkeep.connect.connectors.sql.rounding import exceeds_double, exceeds_sqlite_numeric
 from streamkeep.connect.connectors.sql.rows import Column, Converter, Table, text_of
 from streamkeep.datatypes.times import format_of, iso_text, read_date, read_time, read_time_of_day
 
@@ -53,7 +54,12 @@ class SqliteDialect(Dialect):
         if declared in ("JSON", "JSONB"):
             return column._replace(convert=bytes.decode, kind="json")
         convert = _converter_of(declared, format_of(self._time_formats, name))
-        return column._replace(convert=convert, kind="text" if convert in (text_of, _other) else "scalar")
+        rounds = exceeds_double if convert is float_of else None
+        return column._replace(
+            convert=convert,
+            kind="text" if convert in (text_of, _other) else "scalar",
+            rounds=exceeds_sqlite_numeric if convert is _decimal else rounds,
+        )
 
 
 def _converter_of(declared: str, time_format: str | None) -> Converter:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -31,6 +31,8 @@ from streamkeep.connect.connectors.sql.rows import (
 )
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
+from streamkeep.datatypes.batches import full_types
+from streamkeep.datatypes.values import decode_object
 
 log = logging.getLogger(__name__)
 
@@ -40,6 +42,21 @@ MAX_NAME_BYTES = 63
 """The maximum length of a column name. PostgreSQL would silently truncate a longer one."""
 MAX_COLUMNS = 1000
 _POSTGRESQL_SYSTEM_COLUMNS = ("tableoid", "xmin", "cmin", "xmax", "cmax", "ctid")
+_FULL_TYPES: dict[str, sa.types.TypeEngine[Any]] = {
+    "decimal": sa.Numeric(),
+    "date": sa.Date(),
+    "time": sa.Time(),
+    "timestamp": sa.DateTime(timezone=True),
+    "local_timestamp": sa.DateTime(),
+    "duration": sa.Interval(),
+    "interval": sa.Interval(),
+    "uuid": sa.Uuid(),
+    "binary": sa.LargeBinary(),
+    **dict.fromkeys(("double", "float"), sa.Numeric()),
+}
+"""PostgreSQL's types for what JSON writes as strings. Times with nanoseconds stay text, which keeps them."""
+
+NewTypes = Mapping[str, sa.types.TypeEngine[Any]]
 
 
 class Writer:
@@ -50,6 +67,8 @@ class Writer:
         self._engine = create_engine(settings.url, context.policy)
         self._offsets = OffsetTable(settings.schema, settings.offsets_table, context)
         self._topics: set[str] = set()
+        self._rounded: set[tuple[str, str]] = set()
+        """The tables and columns whose rounding has been reported."""
 
     def close(self) -> None:
         self._engine.dispose()
@@ -176,7 +195,7 @@ class Writer:
         }
         entries = [parse(index, record) for index, record in enumerate(records) if record.topic in topics]
         table = self._look_up_target(connection, name)
-        if self._settings.auto_create and self._extend(connection, name, table, entries):
+        if self._settings.auto_create and self._extend(connection, name, table, entries, records):
             table = self._look_up_target(connection, name)
         if table is None:
             return None  # The table does not exist yet, and the records are all tombstones.
@@ -185,14 +204,49 @@ class Writer:
         _require(dialect.missing_setup(table))
         if table.key and any(entry.fields is None for entry in entries):
             _require(dialect.missing_for_deletes(table))
-        return table, plan_runs(table, entries, self._settings)
+        runs = plan_runs(table, entries, self._settings)
+        self._warn_of_rounding(table, entries)
+        return table, runs
+
+    def _warn_of_rounding(self, table: Table, entries: Sequence[Entry]) -> None:
+        """Warn, once for each column, of values that have more digits than the column keeps."""
+        for field in {field for entry in entries for field in entry.fields or ()}:
+            name = table.column_of(field)
+            if name and (rounds := table.columns[name].rounds) and (table.name, name) not in self._rounded:
+                values = {entry.fields.get(field, NULL) for entry in entries if entry.fields}
+                if any(map(rounds, values)):
+                    self._rounded.add((table.name, name))
+                    log.warning(
+                        "the database rounds values in column %r of the table %s; to keep all their digits, "
+                        "give the column a wider type",
+                        name,
+                        table.name,
+                    )
+
+    def _new_types(
+        self, table: Table | None, entries: Sequence[Entry], records: Sequence[Record]
+    ) -> NewTypes:
+        """Return the types for new columns that their JSON values alone do not give."""
+        fields = {field for entry in entries for field in entry.fields or ()}
+        is_wanted = self._settings.types == "full" and self._engine.name == "postgresql"
+        if not is_wanted or (table and all(map(table.column_of, fields))):
+            return {}
+        own = [records[entry.position] for entry in entries]
+        types = full_types(lambda: ((decode_object(each.value), each.headers) for each in own if each.value))
+        return {name: _FULL_TYPES[each.kind] for name, each in types.items() if each.kind in _FULL_TYPES}
 
     def _extend(
-        self, connection: sa.Connection, name: str, table: Table | None, entries: Sequence[Entry]
+        self,
+        connection: sa.Connection,
+        name: str,
+        table: Table | None,
+        entries: Sequence[Entry],
+        records: Sequence[Record],
     ) -> bool:
-        settings = self._settings
+        settings, types = self._settings, self._new_types(table, entries, records)
         if table is not None:
-            return _add_columns(connection, settings.schema, table, (entry.fields or {} for entry in entries))
+            columns = _new_columns(connection, table, (entry.fields or {} for entry in entries), types)
+            return _add_columns(connection, settings.schema, table, columns)
         key = self._key(name, ())
         rows = [
             key_fields(entry.key, key, settings) | entry.fields
@@ -200,7 +254,13 @@ class Writer:
             if entry.fields is not None
         ]
         if rows:
-            _create_table(connection, settings.schema, name, key, rows)
+            _create_table(
+                connection,
+                settings.schema,
+                name,
+                key,
+                _new_columns(connection, Table(name, {}, ()), rows, types),
+            )
         return bool(rows)
 
     def _key(self, name: str, primary_key: tuple[str, ...]) -> tuple[str, ...]:
@@ -260,17 +320,22 @@ def _require(statements: Sequence[str]) -> None:
 
 
 def _create_table(
-    connection: sa.Connection, schema: str | None, name: str, key: Sequence[str], rows: Iterable[Fields]
+    connection: sa.Connection,
+    schema: str | None,
+    name: str,
+    key: Sequence[str],
+    columns: list[sa.Column[Any]],
 ) -> None:
-    columns = _new_columns(connection, Table(name, {}, ()), rows)
     if not columns or not set(key) <= {column.name for column in columns}:
         raise Rejected(f"cannot create the table {name} from a record without {', '.join(key) or 'fields'}")
     sa.Table(name, sa.MetaData(schema), *columns, sa.PrimaryKeyConstraint(*key)).create(connection)
 
 
-def _add_columns(connection: sa.Connection, schema: str | None, table: Table, rows: Iterable[Fields]) -> bool:
-    """Add a column for each field in `rows` that the table lacks. Return whether any was added."""
-    additions = sa.Table(table.name, sa.MetaData(schema), *_new_columns(connection, table, rows))
+def _add_columns(
+    connection: sa.Connection, schema: str | None, table: Table, columns: list[sa.Column[Any]]
+) -> bool:
+    """Add the columns to the table. Return whether there were any."""
+    additions = sa.Table(table.name, sa.MetaData(schema), *columns)
     target = connection.dialect.identifier_preparer.format_table(additions)
     for column in additions.columns:
         connection.exec_driver_sql(
@@ -279,7 +344,9 @@ def _add_columns(connection: sa.Connection, schema: str | None, table: Table, ro
     return len(additions.columns) > 0
 
 
-def _new_columns(connection: sa.Connection, table: Table, rows: Iterable[Fields]) -> list[sa.Column[Any]]:
+def _new_columns(
+    connection: sa.Connection, table: Table, rows: Iterable[Fields], types: NewTypes
+) -> list[sa.Column[Any]]:
     """Return column definitions for the fields in `rows` that the table lacks. A field that is always null
     gets no column, because its type cannot be inferred yet."""
     samples: dict[str, list[bytes]] = defaultdict(list)
@@ -295,7 +362,8 @@ def _new_columns(connection: sa.Connection, table: Table, rows: Iterable[Fields]
         if name in reserved or not name.isprintable() or not 0 < len(name.encode()) <= MAX_NAME_BYTES:
             raise Rejected(f"the field {name[:100]!r} cannot be the name of a column")
     return [
-        sa.Column(name, _type_of(values), autoincrement=False, quote=True) for name, values in samples.items()
+        sa.Column(name, types.get(name) or _type_of(values), autoincrement=False, quote=True)
+        for name, values in samples.items()
     ]
 
 

@@ -12,17 +12,20 @@ from typing import Any, NamedTuple
 
 from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
+from streamkeep.datatypes.batches import full_types
 from streamkeep.datatypes.columns import (
     CONVERSION_ERRORS,
     common_type,
     converter,
     kind_of,
 )
+from streamkeep.datatypes.declarations import TEXT, ColumnType, parse_type
 from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, iso_text, time_of_ms
 from streamkeep.datatypes.values import decode_object
 
 MAX_COLUMNS = 1_000
 _MAX_DEPTH = 200
+_NOT_IN_PARQUET = ("duration", "interval")
 _METADATA = {
     "_key": "text",
     "_partition": "integer",
@@ -38,7 +41,7 @@ class Contents(NamedTuple):
     """
 
     folders: dict[str, list[Record]]
-    columns: dict[str, str]
+    columns: Mapping[str, ColumnType | str]
 
 
 class Layout:
@@ -52,7 +55,12 @@ class Layout:
         metadata: bool,
         tabular: bool,
         time_formats: TimeFormats = None,
+        has_full_types: bool = False,
     ) -> None:
+        for name, column_type in columns.items():
+            if parse_type(column_type).contains(*_NOT_IN_PARQUET):
+                raise ValueError(f"columns: files have no type for durations; declare {name!r} as text")
+        self._has_full_types = has_full_types
         self._levels = [Level(text, time_formats) for text in partition_by]
         self._converters = {
             name: converter(column_type, format_of(time_formats, name))
@@ -83,7 +91,12 @@ class Layout:
             cause = next(iter(rejected))
             raise Rejected(cause, *rejected[cause])
         inferred = {name: common_type(each) for name, each in kinds.items() if name not in self._metadata}
-        return Contents(folders, inferred | self._declared | self._metadata)
+        full = self._full_types(records) if self._has_full_types else {}
+        return Contents(folders, {**inferred, **full, **self._declared, **self._metadata})
+
+    def _full_types(self, records: Sequence[Record]) -> dict[str, ColumnType]:
+        types = full_types(lambda: ((decode_object(it.value), it.headers) for it in records if it.value))
+        return {name: TEXT if each.contains(*_NOT_IN_PARQUET) else each for name, each in types.items()}
 
     def row(self, record: Record) -> dict[str, Any]:
         """Return the record's fields as a dict, with the metadata columns if they are enabled."""

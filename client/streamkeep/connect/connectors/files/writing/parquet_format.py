@@ -9,8 +9,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from streamkeep.datatypes.arrow_values import arrow_type
+from streamkeep.datatypes.arrow_values import arrow_array, arrow_type
 from streamkeep.datatypes.columns import converter
+from streamkeep.datatypes.declarations import NULL, ColumnType, parse_type
 from streamkeep.datatypes.times import TimeFormats, format_of
 
 _DECODED_ROWS = 1_000
@@ -22,13 +23,14 @@ the records' bytes, because nulls take memory too.
 
 def parquet_file(
     rows: Iterator[dict[str, Any]],
-    columns: Mapping[str, str],
+    columns: Mapping[str, ColumnType | str],
     compression: str,
     time_formats: TimeFormats = None,
 ) -> bytes:
     """Return the bytes of a Parquet file with these rows, whose values must fit the types in `columns`."""
-    schema = pa.schema({name: arrow_type(column_type) for name, column_type in columns.items()})
-    batches = _batches(rows, columns, schema, time_formats)
+    types = {name: _parsed(each) for name, each in columns.items()}
+    schema = pa.schema({name: arrow_type(column_type) for name, column_type in types.items()})
+    batches = _batches(rows, types, schema, time_formats)
     batches_per_group = max(1, _ROW_GROUP_CELLS // (len(columns) * _DECODED_ROWS))
     output = pa.BufferOutputStream()
     with pq.ParquetWriter(output, schema, compression=compression, write_page_checksum=True) as writer:
@@ -38,7 +40,10 @@ def parquet_file(
 
 
 def _batches(
-    rows: Iterator[dict[str, Any]], columns: Mapping[str, str], schema: pa.Schema, time_formats: TimeFormats
+    rows: Iterator[dict[str, Any]],
+    columns: Mapping[str, ColumnType],
+    schema: pa.Schema,
+    time_formats: TimeFormats,
 ) -> Iterator[pa.RecordBatch]:
     while chunk := list(islice(rows, _DECODED_ROWS)):
         arrays = [
@@ -48,8 +53,12 @@ def _batches(
         yield pa.record_batch(arrays, schema=schema)
 
 
-def _array(values: list[Any], column_type: str, time_format: str | None) -> pa.Array:
-    if column_type == "null":
-        return pa.nulls(len(values))
+def _parsed(column_type: ColumnType | str) -> ColumnType:
+    if not isinstance(column_type, str):
+        return column_type
+    return NULL if column_type == "null" else parse_type(column_type)
+
+
+def _array(values: list[Any], column_type: ColumnType, time_format: str | None) -> pa.Array:
     convert = converter(column_type, time_format)
-    return pa.array([None if value is None else convert(value) for value in values], arrow_type(column_type))
+    return arrow_array([None if value is None else convert(value) for value in values], column_type)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 from abc import abstractmethod
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol
 
@@ -14,6 +14,7 @@ from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
 from streamkeep.connect.connectors.files.writing.paths import offsets_in, path_of
+from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.times import check_formats
 from streamkeep.datatypes.values import as_text, encode, without_formula
 from streamkeep_common.limits import MIB
@@ -49,9 +50,12 @@ class PartitionedSink(PlannedSink[Contents]):
     """The levels of output folders. Each is a field name; `year`, `month`, `day` or `hour` of the record's
     timestamp; or such a unit of a field, as in `day(field)`."""
     columns: dict[str, str] = field(default_factory=dict)
-    """Column types by field name, instead of the inferred ones: text, integer, double, boolean, date,
-    timestamp, json or decimal(P,S).
+    """Column types by field name, instead of the inferred ones, such as text, integer, double, boolean,
+    date, timestamp, uuid, json, decimal(P,S) or list<TYPE>.
     """
+    types: Literal["basic", "full"] = "basic"
+    """Parquet: with `basic`, a field that is not in `columns` is a number, a boolean or text. With `full`, it
+    has the type that its writer published, or else one that is inferred as for `streamctl sql`."""
     time_format: str | dict[str, str] | None = None
     """The format of times that are neither ISO 8601 nor epoch milliseconds: a unit such as `seconds`, or a
     `strptime` format. Give one for all time fields in `columns` and `partition_by`, or a table of formats by
@@ -77,6 +81,7 @@ class PartitionedSink(PlannedSink[Contents]):
         "compression",
         "partition_by",
         "columns",
+        "types",
         "metadata",
         "spreadsheet",
         "time_format",
@@ -96,6 +101,7 @@ class PartitionedSink(PlannedSink[Contents]):
             metadata=self.metadata,
             tabular=self.format != "jsonl",
             time_formats=self.time_format,
+            has_full_types=self.types == "full" and self.format == "parquet",
         )
         self._destination = self.destination()
 
@@ -149,7 +155,7 @@ class PartitionedSink(PlannedSink[Contents]):
                 folders[folder] = rest
         return encoded._replace(folders=folders)
 
-    def _render(self, records: list[Record], columns: dict[str, str]) -> bytes:
+    def _render(self, records: list[Record], columns: Mapping[str, ColumnType | str]) -> bytes:
         rows = map(self._layout.row, records)
         if self.format == "parquet":
             from streamkeep.connect.connectors.files.writing.parquet_format import parquet_file
