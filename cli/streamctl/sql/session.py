@@ -206,10 +206,10 @@ class Session:
             try:
                 return self._database.sql(sql)
             except (duckdb.CatalogException, duckdb.BinderException) as error:
-                topic = self._missing_topic(str(error))
-                if topic is None or topic in self._opened:
+                missing = self._missing_topic(str(error))
+                if missing is None or missing in self._opened:
                     raise
-                if (relation := self._open(topic, sql)) is not None:
+                if (relation := self._open(missing, sql)) is not None:
                     return relation
             except duckdb.IOException as error:
                 if (file := _MISSING_FILE.search(str(error))) and file[1] in self._topics:

@@ -17,7 +17,6 @@ from streamkeep.datatypes.declarations import (
     decimal_type,
     list_type,
     map_type,
-    parse_type,
     struct_type,
 )
 from streamkeep.datatypes.ticks import interval_text
@@ -76,10 +75,8 @@ class _OutOfRange:
         self.text = text
 
 
-def arrow_type(column_type: ColumnType | str, *, in_table: bool = False) -> pa.DataType:
+def arrow_type(column_type: ColumnType, *, in_table: bool = False) -> pa.DataType:
     """Return the Arrow type of a column type, in a file or else in a table that queries can filter."""
-    if isinstance(column_type, str):
-        column_type = ColumnType("null") if column_type == "null" else parse_type(column_type)
     return _arrow_type(column_type, _IN_TABLES if in_table else _TYPES)
 
 

@@ -72,11 +72,12 @@ def common_type(kinds: set[str]) -> str:
     return "boolean" if kinds == {"boolean"} else "text"
 
 
-def converter(column_type: str, time_format: str | None = None) -> Converter:
+def converter(column_type: ColumnType | str, time_format: str | None = None) -> Converter:
     """Return a function that converts a non-null value to a type that is declared for a sink, or raises one
     of CONVERSION_ERRORS. Raises ValueError if there is no such type.
     """
-    return Conversion("declared", time_format, truncates_times=True).to(parse_type(column_type))
+    parsed = parse_type(column_type) if isinstance(column_type, str) else column_type
+    return Conversion("declared", time_format, truncates_times=True).to(parsed)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +113,7 @@ class Conversion:
         item = self.to(column_type.children[-1], path)
         if column_type.kind == "list":
             return lambda value: [None if each is None else item(each) for each in _checked(value, list)]
-        key = _boolean_key  # The keys of a JSON object are always text.
+        key: Converter = _boolean_key  # The keys of a JSON object are always text.
         if column_type.children[0].kind != "boolean":
             key = replace(self, origin="declared").to(column_type.children[0])
         return lambda value: [

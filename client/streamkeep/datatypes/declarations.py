@@ -48,6 +48,10 @@ class ColumnType(NamedTuple):
         """The type of each member of a struct, by name. Other types have none."""
         return dict(zip(self.names, self.children, strict=False))
 
+    def contains(self, *kinds: str) -> bool:
+        """Return whether this type or any part of it is of one of these kinds."""
+        return self.kind in kinds or any(each.contains(*kinds) for each in self.children)
+
     def __str__(self) -> str:
         if self.kind == "struct":
             return f"struct<{', '.join(f'{_name(name)}: {each}' for name, each in self.members.items())}>"
@@ -162,7 +166,8 @@ class _Parser:
         )
 
     def _nested(self, kind: str, depth: int) -> ColumnType | None:
-        names, children = [], []
+        names: list[str] = []
+        children: list[ColumnType] = []
         while not children or self._take(r"\s*,"):
             if kind == "struct":
                 if (name := self._name(_MEMBER)) is None:

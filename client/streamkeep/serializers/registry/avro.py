@@ -18,6 +18,7 @@ from typing import Any
 import fastavro
 from fastavro.read import LOGICAL_READERS
 
+from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.schemas import avro_type
 from streamkeep.datatypes.ticks import DAY_NS, Ticks, interval_text
 
@@ -78,7 +79,7 @@ class AvroFormat:
         if imports:  # fastavro keeps the imported types only with a top-level record.
             self.schema = fastavro.parse_schema(self._inlined)
         self._may_convert = any(_CONVERTING_TYPE.search(each) for each in (text, *imports.values()))
-        self.column_type = avro_type(self.schema, named) if reader is None else reader.column_type
+        self.column_type: ColumnType = reader.column_type if reader else avro_type(self.schema, named)
         tolerant = _with_own_times(self._inlined)
         self._tolerant = fastavro.parse_schema(tolerant)
         self._resolution: tuple[Any, Any] | None = None
