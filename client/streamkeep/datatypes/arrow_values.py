@@ -86,6 +86,11 @@ def arrow_array(values: list[Any], column_type: ColumnType, *, in_table: bool = 
     return pa.array(values, _arrow_type(column_type, types | _STORAGE)).cast(_arrow_type(column_type, types))
 
 
+def without_durations(column_type: ColumnType) -> pa.DataType:
+    """Return a table's Arrow type with integers for durations, which DuckDB would turn into intervals."""
+    return _arrow_type(column_type, _IN_TABLES | {"duration": pa.int64()})
+
+
 def _arrow_type(column_type: ColumnType, scalars: dict[str, pa.DataType]) -> pa.DataType:
     children = [_arrow_type(each, scalars) for each in column_type.children]
     if column_type.kind == "struct":
@@ -122,7 +127,7 @@ def _field_type(field: pa.Field, depth: int) -> ColumnType:
         return ColumnType(_EXTENSIONS[extension])
     if pa.types.is_dictionary(kind) or pa.types.is_run_end_encoded(kind):
         return _field_type(pa.field("", kind.value_type), depth)
-    if isinstance(kind, (pa.StructType, *_LISTS)):
+    if isinstance(kind, (pa.StructType, pa.MapType, *_LISTS)):
         nested = _nested_type(kind, depth + 1)
         return nested if depth < MAX_DEPTH - 1 and nested.children else ANY
     return _scalar_type(kind)

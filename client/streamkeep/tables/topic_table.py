@@ -16,6 +16,7 @@ import pyarrow as pa
 
 from streamkeep.blocking import Admin, Client, Consumer
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.datatypes.arrow_values import without_durations
 from streamkeep.datatypes.times import EPOCH, MILLISECOND
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import Serializer
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from duckdb import DuckDBPyConnection
     from pyarrow.dataset import Expression
 
-    from streamkeep.tables.pushdown import Predicate
+    from streamkeep.tables.pushdown import Predicate, Scan
 
 _logger = get_logger(__name__)
 
@@ -164,30 +165,9 @@ class TopicTable:
         """Make the table a temporary view in DuckDB. Queries parse only the fields that they use, and skip
         records by their conditions on `_partition`, `_offset` and `_timestamp`. `latest` overrides the
         table's own option for this view."""
-        self._register(connection, name, is_latest=self._is_latest if latest is None else latest)
-
-    def _register(
-        self, connection: DuckDBPyConnection, name: str, *, is_latest: bool, is_whole: bool | None = None
-    ) -> None:
-        from streamkeep.tables.pushdown import PushdownDataset
-
-        # DuckDB reads the first column for a query that needs none, such as count(*). It must not be a field,
-        # whose values may not fit.
-        log, schema = f"{name} (log)", pa.schema([TOMBSTONE, STORED_KEY, *self.schema])
-        scan = partial(self._scan, is_whole=is_whole, reads_on=is_latest and self._may_lose_values)
-        connection.register(log, PushdownDataset(schema, scan))
-        tombstone, key = quoted(TOMBSTONE.name), quoted(STORED_KEY.name)
-        # A window function finds each key's last record, because DuckDB can spill it to disk, and knows which
-        # filters may be pushed below it.
-        only_latest = (
-            f"where {key} is not null "
-            f"qualify row_number() over (partition by _partition, {key} order by _offset desc) = 1 "
-            f"and not {tombstone}"
-        )
-        connection.execute(
-            f"create or replace temporary view {quoted(name)} as "  # noqa: S608
-            f"select * exclude ({tombstone}, {key}) from {quoted(log)} {only_latest if is_latest else ''}"
-        )
+        is_latest = self._is_latest if latest is None else latest
+        scan = partial(self._scan, reads_on=is_latest and self._may_lose_values)
+        _create_view(connection, name, self.schema, scan, is_latest=is_latest)
 
     def _short_ranges(
         self, client: Client, expected: Expression | None, since_ms: int | None
@@ -225,12 +205,21 @@ class TopicTable:
     def _latest_batches(self, schema: pa.Schema, *, is_whole: bool) -> Generator[pa.RecordBatch, None, None]:
         import duckdb
 
+        def scan(wanted: pa.Schema, predicate: Predicate | None) -> Iterator[pa.RecordBatch]:
+            own = pa.schema(self.schema.field(it.name) if it.name in types else it for it in wanted)
+            with closing(
+                self._scan(own, predicate, is_whole=is_whole, reads_on=self._may_lose_values)
+            ) as read:
+                yield from (batch.cast(wanted) for batch in read)
+
+        types = {name: without_durations(field.type) for name, field in fields_of(self).items()}
+        carried = pa.schema({each.name: types.get(each.name, each.type) for each in self.schema})
         self._failure = None
         with (
             tempfile.TemporaryDirectory(prefix="streamkeep-") as spill,
             duckdb.connect(config={"temp_directory": spill, "arrow_lossless_conversion": True}) as connection,
         ):
-            self._register(connection, "latest", is_latest=True, is_whole=is_whole)
+            _create_view(connection, "latest", carried, scan, is_latest=True)
             rows = connection.sql("from latest").project(", ".join(map(quoted, schema.names)))
             try:
                 for batch in rows.to_arrow_reader(_LATEST_BATCH_ROWS):
@@ -320,6 +309,28 @@ class TopicTable:
         with self._stats_lock:
             for name, amount in amounts.items():
                 setattr(self._stats, name, getattr(self._stats, name) + amount)
+
+
+def _create_view(
+    connection: DuckDBPyConnection, name: str, schema: pa.Schema, scan: Scan, *, is_latest: bool
+) -> None:
+    from streamkeep.tables.pushdown import PushdownDataset
+
+    # DuckDB reads the first column for a query that needs none, such as count(*). It must not be a field,
+    # whose values may not fit.
+    log, tombstone, key = f"{name} (log)", quoted(TOMBSTONE.name), quoted(STORED_KEY.name)
+    connection.register(log, PushdownDataset(pa.schema([TOMBSTONE, STORED_KEY, *schema]), scan))
+    # A window function finds each key's last record, because DuckDB can spill it to disk, and knows which
+    # filters may be pushed below it.
+    only_latest = (
+        f"where {key} is not null "
+        f"qualify row_number() over (partition by _partition, {key} order by _offset desc) = 1 "
+        f"and not {tombstone}"
+    )
+    connection.execute(
+        f"create or replace temporary view {quoted(name)} as "  # noqa: S608
+        f"select * exclude ({tombstone}, {key}) from {quoted(log)} {only_latest if is_latest else ''}"
+    )
 
 
 def fields_of(table: TopicTable) -> dict[str, Field]:

@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 
 from streamctl.errors import CommandError
 from streamctl.sql.session import Options, Session
-from streamkeep.blocking import Admin
+from streamkeep.blocking import Admin, Producer
 from streamkeep.connect import Context, Partition, Range, Record, Rejected
 from streamkeep.connect.connectors.files.sink import FilesSink
 from streamkeep.connect.connectors.sql.settings import Settings
@@ -83,6 +83,20 @@ def _read_table(world, sent):
     )
 
 
+def _read_latest(world, sent):
+    """The latest values pass through DuckDB, and need keys."""
+    stored, topic = world.cluster.records(world.topic), world.cluster.topic()
+    with Producer(world.client) as producer:
+        values, headers = [each.value for each in stored], [each.headers for each in stored]
+        producer.send_many(topic, values, keys=[b"%d" % it.offset for it in stored], headers=headers).result()
+    table = TopicTable(
+        world.client, topic, types="full", value_serializer=world.view(), latest=True
+    ).to_arrow()
+    with Admin(world.client) as admin:
+        admin.delete_topic(topic)
+    return _columns(table, sent)
+
+
 def _read_sql(world, sent):
     with world.session() as session:  # `run` would return the values as text.
         return _columns(session._bound(f'from "{world.topic}"').to_arrow_table(), sent)
@@ -99,7 +113,7 @@ def _read_parquet_sink(world, sent):
         await sink.store(span, await sink.encode(span, records))
 
     span, records = _records(world)
-    sink = FilesSink(path=str(folder := world.new_folder()), types="full")
+    sink = FilesSink(path=str(folder := world.new_folder()), format="parquet", types="full")
     sink.context = Context(name="c", id="0" * 16, client=None)
     asyncio.run(write())
     (file,) = folder.rglob("*.parquet")
@@ -136,6 +150,7 @@ def _read_sql_sink(world, sent):
 
 ROUTES_OUT = {
     "table": _read_table,
+    "latest values": _read_latest,
     "SQL": _read_sql,
     "Parquet sink": _read_parquet_sink,
     "SQL sink": _read_sql_sink,
@@ -221,7 +236,7 @@ def _random_query(rng, database, sent, route):
     # A placeholder is a value until its column is declared, so the text route counts none.
     query = rng.choice(_QUERIES if route == "text" else _QUERIES + _COUNTS)
     if pa.types.is_decimal(kind := sent[column].type) and kind.precision < 20 and rng.random() < 0.3:
-        total = database.sql(f"select sum({column})::varchar from original").fetchone()[0]
+        total = database.sql(f"select sum({column})::varchar from original").fetchall()[0][0]
         query = f"select sum({{x}})::varchar = '{total}' or sum({{x}}) = {total} from {{t}}"
     return query.format(t="{t}", x=column, op=rng.choice(["<", "<=", "=", "<>", ">", ">="]), one=one, two=two)
 

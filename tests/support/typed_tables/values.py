@@ -124,7 +124,8 @@ class _Values:
         per_day = DAY_NS // UNIT_NS[kind.unit]
         if pa.types.is_time(kind):
             return self._between(0, per_day - 1)
-        days = 100_000 if kind.unit == "ns" else 719_000
+        # DuckDB exports a duration in nanoseconds.
+        days = 100_000 if kind.unit == "ns" or pa.types.is_duration(kind) else 719_000
         count = self._between(-days * per_day, days * per_day)
         return count - count % self._rng.choice([1, per_day // 86_400])
 
