@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from streamctl.console.records.codecs import AUTO, TITLES, shown
-from streamctl.contexts.schema_registry import json_view
+from streamctl.contexts.schema_registry import json_views
 from streamctl.text import counted
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep_common.seams import Clock
@@ -21,7 +21,7 @@ class Decoder:
     """Decodes the records of one query. `registry` has the options of the schema registry, if any."""
 
     def __init__(self, registry: Mapping[str, str], clock: Clock) -> None:
-        self._view: Any = json_view(registry) if registry else None
+        self._views: Mapping[str, Any] = json_views(registry) if registry else {}
         self._url = registry.get("schema_registry", "")
         self._clock = clock
         self._retry_s: float | None = None
@@ -41,9 +41,9 @@ class Decoder:
         """Return the keys or values, as `part` says, in the format `form`."""
         if form != AUTO:
             return [None if each is None else self._in_format(each, part, form) for each in column]
-        if (view := self._view) is None:
+        if (view := self._views.get(f"{part}_serializer")) is None:
             return column
-        if await self._has_schemas(column):
+        if await self._has_schemas(view, column):
             return [each and view.decode(each) for each in column]
         return [view.decode(each) if each and view.can_decode([each]) else each for each in column]
 
@@ -52,17 +52,17 @@ class Decoder:
             self._misfits[part, form] += 1
         return data if text is None else text
 
-    async def _has_schemas(self, column: Sequence[bytes | None]) -> bool:
+    async def _has_schemas(self, view: Any, column: Sequence[bytes | None]) -> bool:
         began_s = self._clock.monotonic()
-        while not self._view.can_decode(column):
+        while not view.can_decode(column):
             if self._retry_s is not None and self._clock.monotonic() < self._retry_s:
                 return False
             try:
-                await self._view.prepare(column)
+                await view.prepare(column)
             except SchemaRegistryError as error:
                 self._give_up(error.message)
             else:
-                if self._clock.monotonic() - began_s > REGISTRY_WAIT_S and not self._view.can_decode(column):
+                if self._clock.monotonic() - began_s > REGISTRY_WAIT_S and not view.can_decode(column):
                     self._give_up(f"the schema registry at {self._url} does not respond")
         return True
 
