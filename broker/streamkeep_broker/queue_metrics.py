@@ -12,7 +12,7 @@ from streamkeep_common.server.metrics import Metrics
 MAX_QUEUES = 500
 """The maximum number of queues whose metrics are exported, because clients can create any number."""
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
-OUTCOMES = ("acknowledged", "retried", "released", "lost", "dead", "expired", "superseded")
+OUTCOMES = ("acknowledged", "retried", "postponed", "released", "lost", "dead", "expired", "superseded")
 
 
 class QueueMetrics:

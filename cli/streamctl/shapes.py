@@ -253,6 +253,8 @@ _QUEUE_SHAPES: Mapping[str, Shape] = {
         "dead_letters": "text",
         "expired": "number",
         "superseded": "number",
+        "acknowledged": "number?",
+        "discarded": "number?",
         "members": [
             {"member": "text", "client": "text", "address": "text?", "capacity": "number", "leased": "number"}
         ],

@@ -37,7 +37,9 @@ if typing.TYPE_CHECKING:
     from streamkeep.producer.producer import Producer, Transaction
     from streamkeep.producer.record import ProducerRecord
     from streamkeep.queues.consumer import QueueConsumer
-    from streamkeep.queues.jobs import Job, Jobs, Reject, Retry
+    from streamkeep.queues.interceptors import JobInterceptor
+    from streamkeep.queues.jobs import Job, Jobs, Postpone, Reject, Retry
+    from streamkeep.queues.metrics import QueueMetrics
     from streamkeep.security import Password, Tls, Token
     from streamkeep.topic_partition import TopicPartition
     from streamkeep_common.image.access import Acl, Quota
@@ -63,6 +65,9 @@ _MODULES = {
     "ProducerMetrics": "streamkeep.producer.metrics",
     "ProducerRecord": "streamkeep.producer.record",
     "QueueConsumer": "streamkeep.queues.consumer",
+    "QueueMetrics": "streamkeep.queues.metrics",
+    "JobInterceptor": "streamkeep.queues.interceptors",
+    "Postpone": "streamkeep.queues.jobs",
     "Quota": "streamkeep_common.image.access",
     "Record": "streamkeep.consumer.records",
     "RecordMetadata": "streamkeep.producer.delivery",
@@ -97,6 +102,9 @@ __all__ = [
     "ProducerMetrics",
     "ProducerRecord",
     "QueueConsumer",
+    "QueueMetrics",
+    "JobInterceptor",
+    "Postpone",
     "Quota",
     "Record",
     "RecordMetadata",

@@ -8,13 +8,16 @@
     async for batch in consumer.batches():
         with tracer.start_as_current_span("process", links=links_of(batch)): ...
 
+    queue = QueueConsumer("localhost:7101", "orders", queue="billing", interceptors=[TracingWorker()])
+
 Needs the `otel` extra; the rest of the SDK does not import this module. Span and attribute names follow
 OpenTelemetry's semantic conventions for messaging.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
@@ -37,6 +40,8 @@ from streamkeep.consumer.records import ConsumedBatch, Headers, Record
 from streamkeep.producer.delivery import UNKNOWN_OFFSET, RecordMetadata
 from streamkeep.producer.interceptors import ProducerInterceptor
 from streamkeep.producer.record import ProducerRecord
+from streamkeep.queues.interceptors import JobInterceptor
+from streamkeep.queues.jobs import BaseJob, Postpone
 
 MAX_LINKS = 128
 """OpenTelemetry's default limit on the number of links in a span. It silently drops links beyond this."""
@@ -104,6 +109,41 @@ class TracingProducer(ProducerInterceptor):
         span.record_exception(error)
         span.set_status(Status(StatusCode.ERROR, str(error)))
         span.end()
+
+
+class TracingWorker(JobInterceptor):
+    """Creates a CONSUMER span for each call of a queue's handler, under the span that sent the job.
+
+    It is the current span in a coroutine or a thread, but not in a child process. `tracer_provider` defaults
+    to the global provider.
+    """
+
+    def __init__(self, tracer_provider: TracerProvider | None = None) -> None:
+        self._tracer = get_tracer("streamkeep", tracer_provider=tracer_provider)
+
+    @contextmanager
+    def around(self, job: BaseJob[Any, Any], queue: str) -> Iterator[None]:
+        """Keep a span open while the handler runs, and add the handler's error to it."""
+        attributes: dict[str, str | int] = {
+            "messaging.system": "streamkeep",
+            "messaging.operation.name": "process",
+            "messaging.operation.type": "process",
+            "messaging.destination.name": job.topic,
+            "messaging.destination.partition.id": str(job.partition),
+            "messaging.consumer.group.name": queue,
+            "messaging.message.id": job.id,
+            "messaging.streamkeep.offset": job.offset,
+            "messaging.streamkeep.delivery_count": job.delivery_count,
+        }
+        name, parent = f"process {job.topic}", context_of(job)
+        with self._tracer.start_as_current_span(name, parent, SpanKind.CONSUMER, attributes) as span:
+            try:
+                yield
+            except Postpone:  # This is not an error, and an interceptor cannot change the job's outcome.
+                span.add_event("postponed")
+            except Exception as error:
+                span.set_attribute("error.type", type(error).__name__)
+                raise
 
 
 def context_of(record: Record[Any, Any]) -> Context:

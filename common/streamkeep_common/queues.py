@@ -22,6 +22,12 @@ MAX_HELD = 20_000
 
 MAX_DELAY_MS = 365 * 24 * 3_600_000
 
+DEFAULT_MAX_FAILURES = 10
+DEFAULT_MAX_LOSSES = 5
+
+QUEUE_HEADER = "error.queue"
+"""The header in which a dead letter names its queue."""
+
 OffsetRange = tuple[int, int, int]
 """A range of offsets in one partition, as (partition, first offset, offset after the last)."""
 
@@ -66,6 +72,12 @@ def describe_definition(definition: QueueDefinition) -> str:
     order = "key" if definition.orders_by_key else None
     delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
     return f"(topic={definition.topic!r}, {order=}, {delay_ms=}, dead_letters={definition.dead_letters!r})"
+
+
+def is_letter_of(queue: str, headers: Iterable[tuple[str, bytes | None]]) -> bool:
+    """Return whether a record of a dead-letter topic belongs to the queue: it names that queue, or none."""
+    named = dict(headers).get(QUEUE_HEADER)
+    return named is None or named == queue.encode()
 
 
 def offsets_in(ranges: Iterable[OffsetRange]) -> set[tuple[int, int]]:

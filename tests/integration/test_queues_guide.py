@@ -57,10 +57,10 @@ def first_match(lines, pattern):
     raise AssertionError(f"no line matches {pattern!r}:\n{log}")
 
 
-def terminate(process, code=0):
+def terminate(process):
     process.send_signal(signal.SIGTERM)
     log = process.communicate(timeout=TIMEOUT_S)[1]
-    assert (process.returncode, "Traceback" in log) == (code, False), log
+    assert (process.returncode, "Traceback" in log) == (0, False), log
 
 
 def queue_command(typist, line):
@@ -130,7 +130,7 @@ def test_sigterm_hands_back_the_job_of_a_stuck_thread_and_a_command_then_works_o
     script = 'echo "$(cat) $JOB_DELIVERY_COUNT"; test "$JOB_DELIVERY_COUNT" = 2'
     with running(typist, f".venv/bin/streamctl queue work stuck --topic stuck -- sh -c '{script}'") as worker:
         assert [worker.stdout.readline() for _ in range(2)] == ["payload 1\n", "payload 2\n"]
-        terminate(worker, 130)
+        terminate(worker)
     (listed,) = (each for each in queue_command(typist, "list") if each["queue"] == "stuck")
     assert (listed["leased"], listed["waiting"], listed["workers"]) == (0, 0, 0)
 

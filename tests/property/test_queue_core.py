@@ -7,9 +7,11 @@ import pytest
 
 from streamkeep_broker.groups.queues import journal
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Limits
-from streamkeep_broker.groups.queues.frames import Frame
+from streamkeep_broker.groups.queues.frames import DecodedFrames, Frame
 from streamkeep_broker.groups.queues.journal import Journal
+from streamkeep_broker.groups.queues.portable import check_state, export_state, import_state
 from streamkeep_broker.groups.queues.state import WAITING, Cursor, Range
+from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_common.queues import pack_ranges
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
@@ -30,6 +32,8 @@ class Entry:
     holder: str = ""
     failures: int = 0
     losses: int = 0
+    crashes: int = 0
+    suspicions: int = 0
 
 
 class Log:
@@ -39,7 +43,7 @@ class Log:
         self.rng, self.misses = rng, True
         self.frames = {partition: [] for partition in PARTITIONS}
 
-    def end(self, partition):
+    def end_offset(self, partition):
         return self.frames[partition][-1].next_offset if self.frames[partition] else 0
 
     def with_new_frames(self):
@@ -58,7 +62,7 @@ def frame_of(start, end, entries):
     data = compacted_frame(
         start, end, Stamp(1, 0), offsets=list(entries), timestamps_ms=timestamps_ms, **columns
     )
-    return Frame(LogSegment.FromString(data).batches[0])
+    return Frame(LogSegment.FromString(data).batches[0], DecodedFrames(1))
 
 
 class Run:
@@ -69,6 +73,7 @@ class Run:
         self.is_ordered, self.delay_ms = rng.random() < 0.5, rng.choice((None, 0, 250))
         self.definition = QueueDefinition(orders_by_key=self.is_ordered, delay_ms=self.delay_ms)
         self.log, self.now_ms, self.unfinished = Log(rng), 1_000, {}
+        self.dead = 0
         self.log_starts = dict.fromkeys(PARTITIONS, 0)
         self.capacities, self.last_settlements, self.slots = {}, {}, {}
         self.journal = Journal()
@@ -78,6 +83,9 @@ class Run:
 
     def held_by(self, member):
         return [record for record, entry in self.unfinished.items() if entry.holder == member]
+
+    def holds_suspect(self, member):
+        return any(self.unfinished[each].suspicions >= 2 for each in self.held_by(member))
 
     def is_available(self, record):
         entry = self.unfinished[record]
@@ -91,7 +99,7 @@ class Run:
 
     def produce(self):
         partition = self.rng.choice(PARTITIONS)
-        start = self.log.end(partition)
+        start = self.log.end_offset(partition)
         end, entries = start + self.rng.randint(1, 6), {}
         for offset in range(start, end):
             if self.rng.random() < 0.9:  # The others are gaps, as after compaction.
@@ -106,16 +114,19 @@ class Run:
         return self.turn()
 
     def turn(self):
-        turn = self.dispatcher.lease(self.capacities, self.log, self.now_ms)
+        offers = {member: Offer(capacity) for member, capacity in self.capacities.items()}
+        isolating = [member for member in offers if self.holds_suspect(member)]
+        turn = self.dispatcher.lease(offers, self.log, self.now_ms)
         for grant, offsets in turn.grants.items():
             for offset in offsets:
                 entry = self.unfinished[grant.partition, offset]
                 assert self.is_available((grant.partition, offset))
-                assert (grant.failures, grant.losses) == (entry.failures, entry.losses)
+                assert grant[3:] == (entry.failures, entry.losses, entry.crashes)
                 entry.holder = grant.member_id
             held = self.held_by(grant.member_id)
             assert len(held) <= self.capacities[grant.member_id]
-            assert sum(self.unfinished[each].losses >= 2 for each in held) <= 1
+            assert sum(self.unfinished[each].suspicions >= 2 for each in held) <= 1
+            assert grant.member_id not in isolating
         return turn
 
     def settle(self, member=None, outcomes=("acknowledged", "acknowledged", "dead", "released", "retried")):
@@ -127,7 +138,7 @@ class Run:
                 entry = self.unfinished[partition, offset]
                 entry.holder = ""
                 if outcome == "retried":
-                    entry.failures, entry.due_ms = entry.failures + 1, self.now_ms + 120
+                    entry.failures, entry.due_ms, entry.suspicions = entry.failures + 1, self.now_ms + 120, 0
                 elif outcome != "released":
                     del self.unfinished[partition, offset]
         number = self.last_settlements.get(member, Settlement()).number + 1
@@ -150,7 +161,7 @@ class Run:
     def settle_foreign_records(self):
         everything = pack_ranges((partition, 0, 10_000) for partition in PARTITIONS)
         self.dispatcher.settle("stranger", Settlement(number=1, acknowledged=everything), self.now_ms)
-        self.dispatcher.remove(["stranger"])
+        self.dispatcher.remove(["stranger"], self.now_ms)
 
     def reconnect(self):
         member, kept = self.rng.choice(MEMBERS), []
@@ -163,26 +174,28 @@ class Run:
 
     def remove(self):
         if (member := self.rng.choice(MEMBERS)) in self.dispatcher.state.holders:
-            for record in self.held_by(member):
-                self.unfinished[record].holder = ""
-                self.unfinished[record].losses += 1
+            for record in (held := self.held_by(member)):
+                entry = self.unfinished[record]
+                entry.holder, entry.losses, entry.suspicions = "", entry.losses + 1, entry.suspicions + 1
+                entry.crashes += len(held) == 1
             self.last_settlements.pop(member, None)
-            self.dispatcher.remove([member])
+            self.dispatcher.remove([member], self.now_ms)
 
     def wait(self):
         self.now_ms += self.rng.randint(1, 200)
 
-    def compact(self):
-        """Remove some records that nobody holds from one frame of an unordered queue."""
+    def compact(self, *, is_failing_over=False):
+        """Remove some records that nobody holds from one frame. With key order, only just before a failover."""
         partition = self.rng.choice(PARTITIONS)
-        if self.is_ordered or not self.log.frames[partition]:
+        if (self.is_ordered and not is_failing_over) or not self.log.frames[partition]:
             return
         index = self.rng.randrange(len(self.log.frames[partition]))
         frame = self.log.frames[partition][index]
         kept = {}
         for offset in frame.offsets:
             entry = self.unfinished.get((partition, offset))
-            if entry is not None and (entry.holder or self.rng.random() < 0.5):
+            is_head = self.is_ordered and self.dispatcher.state.at(partition, offset) is not None
+            if entry is not None and (entry.holder or is_head or self.rng.random() < 0.5):
                 kept[offset] = entry
             else:
                 self.unfinished.pop((partition, offset), None)
@@ -192,7 +205,9 @@ class Run:
         """Delete the records before the first one that a member holds."""
         partition = self.rng.choice(PARTITIONS)
         held = [offset for (p, offset), entry in self.unfinished.items() if p == partition and entry.holder]
-        start = min(self.log_starts[partition] + self.rng.randint(0, 4), self.log.end(partition), *held)
+        start = min(
+            self.log_starts[partition] + self.rng.randint(0, 4), self.log.end_offset(partition), *held
+        )
         self.log_starts[partition] = start
         self.unfinished = {
             (p, o): each for (p, o), each in self.unfinished.items() if p != partition or o >= start
@@ -209,7 +224,24 @@ class Run:
         after = self.journal.state
         assert sorted(after) == sorted(before)
         assert (after.header, after.cursors, after.holders) == (before.header, before.cursors, before.holders)
-        self.dispatcher = Dispatcher(self.definition, after, LIMITS)
+        self.dead += self.dispatcher.outcomes["dead"]
+        if self.rng.random() < 0.3:
+            self.compact(is_failing_over=True)
+        self.take_over()
+
+    def move_to_another_cluster(self):
+        change, is_whole = export_state(self.journal.state, 10**6)
+        assert is_whole
+        check_state(change, len(PARTITIONS), orders_by_key=self.is_ordered)
+        self.journal, self.slots, self.last_settlements = Journal(), {}, {}
+        import_state(self.journal.state, change, b"", b"")
+        for entry in self.unfinished.values():
+            entry.holder = ""
+        self.dead += self.dispatcher.outcomes["dead"]
+        self.take_over()
+
+    def take_over(self):
+        self.dispatcher = Dispatcher(self.definition, self.journal.state, LIMITS)
         for partition, start in self.log_starts.items():
             self.dispatcher.expire(partition, start)
 
@@ -221,10 +253,14 @@ class Run:
         while self.turn().is_exhausted:
             pass
         self.log.misses = True
-        available = [
-            each for each in self.unfinished if self.is_available(each) and self.unfinished[each].losses < 2
-        ]
-        assert not available or all(len(self.held_by(each)) >= room for each, room in self.capacities.items())
+        available = [self.unfinished[each] for each in self.unfinished if self.is_available(each)]
+        if any(each.suspicions >= 2 for each in available):  # Members wait until they can run these alone.
+            return
+        busy = (
+            len(self.held_by(each)) >= room or self.holds_suspect(each)
+            for each, room in self.capacities.items()
+        )
+        assert all(each.failures or each.crashes for each in available) or all(busy)
 
     def drain(self):
         self.capacities = dict.fromkeys(MEMBERS, 8)
@@ -238,6 +274,11 @@ class Run:
         state = self.dispatcher.state
         assert (self.unfinished, state.range_count, state.records[WAITING], state.heads) == ({}, 0, 0, {})
         assert self.dispatcher.blocked_count == 0
+        for _ in range(100):  # Pass the gaps at the ends of the partitions.
+            self.turn()
+        header, dead = state.header, self.dead + self.dispatcher.outcomes["dead"]
+        offsets = sum(map(self.log.end_offset, PARTITIONS))
+        assert header.acknowledged + dead + header.expired + header.superseded == offsets
 
 
 WEIGHTS = {
@@ -254,6 +295,7 @@ WEIGHTS = {
     Run.expire: 1,
     Run.store: 5,
     Run.fail_over: 2,
+    Run.move_to_another_cluster: 0.5,
     Run.check_no_member_idles: 2,
 }
 

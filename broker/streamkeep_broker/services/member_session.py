@@ -62,7 +62,7 @@ class MemberSession:
         self._shard: GroupShard | None = None
         self._group = ""
         self._member_id = ""
-        self._responses: deque[MemberResponse] = deque()
+        self._responses: deque[tuple[MemberResponse, Callable[[], None] | None]] = deque()
         self._has_responses = AutoResetEvent()
         self._throttle = StreamThrottle(throttling, stream.info, COMMIT_BYTES, carries_records=False)
         self._lease_throttle = StreamThrottle(throttling, stream.info, FETCH_BYTES, carries_records=False)
@@ -82,20 +82,28 @@ class MemberSession:
         try:
             await self._sender.run(run_halves(self._serve_deferred(), self._read()), self._write())
         finally:
-            self._is_over = True
+            self._drop_responses()
             if self._shard is not None:
                 self._shard.consumers.disconnected(self._group, self._member_id, self)
 
     # --- responses ---
 
-    def send(self, response: MemberResponse) -> None:
+    def send(self, response: MemberResponse, on_gone: Callable[[], None] | None = None) -> None:
+        """Queue a response. `on_gone` is called once it has been written or dropped."""
         if self._is_over:
+            if on_gone is not None:
+                on_gone()
             return
-        self._responses.append(response)
+        self._responses.append((response, on_gone))
         if len(self._responses) > MAX_UNREAD:
-            self._responses.clear()
-            self._is_over = True
+            self._drop_responses()
         self._has_responses.set()
+
+    def _drop_responses(self) -> None:
+        self._is_over = True
+        while self._responses:
+            if (on_gone := self._responses.popleft()[1]) is not None:
+                on_gone()
 
     def end(self, error: StreamkeepError | None) -> None:
         self.send(MemberResponse(ended=SessionEnded(error=None if error is None else to_proto(error))))
@@ -106,10 +114,14 @@ class MemberSession:
             if not self._responses:
                 await self._has_responses.wait()
                 continue
-            response = self._responses.popleft()
+            response, on_gone = self._responses.popleft()
             if response.ended.HasField("error"):  # The metadata may name the new leader by now.
                 self._host.add_leader_hint(self._group, response.ended.error)
-            await self._sender.send(response)
+            try:
+                await self._sender.send(response)
+            finally:
+                if on_gone is not None:
+                    on_gone()
 
     # --- requests ---
 

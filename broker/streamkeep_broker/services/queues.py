@@ -29,7 +29,7 @@ class QueuesService:
     async def alter_queue(self, request: AlterQueueRequest, _call: CallInfo) -> AlterQueueResponse:
         try:
             async with self._host.confirmed(request.queue) as shard:
-                return AlterQueueResponse(dead_letters=_alter(shard.queues, request))
+                return _alter(shard.queues, request)
         except StreamkeepError as error:
             return AlterQueueResponse(error=to_proto(error))
 
@@ -42,17 +42,21 @@ class QueuesService:
             return DescribeQueueResponse(error=to_proto(error))
 
 
-def _alter(queues: Queues, request: AlterQueueRequest) -> int:
-    """Apply an operator's change to a work queue, and return the number of dead-letter records affected."""
+def _alter(queues: Queues, request: AlterQueueRequest) -> AlterQueueResponse:
+    """Apply an operator's change to a work queue."""
     match request.WhichOneof("change"):
         case "create":
             queues.create(request.queue, request.create.queue, request.create.start_offsets)
         case "paused":
             queues.pause(request.queue, is_paused=request.paused)
         case "redrive":
-            return queues.redrive(request.queue, request.redrive)
+            return AlterQueueResponse(dead_letters=queues.redrive(request.queue, request.redrive))
         case "discard":
-            return queues.redrive(request.queue, request.discard, discards=True)
+            return AlterQueueResponse(
+                dead_letters=queues.redrive(request.queue, request.discard, discards=True)
+            )
+        case "restore":
+            return AlterQueueResponse(is_kept=not queues.replace(request.queue, request.restore))
         case _:
             raise InvalidRequestError("the request has no queue operation that this broker version supports")
-    return 0
+    return AlterQueueResponse()

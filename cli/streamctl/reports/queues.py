@@ -10,6 +10,7 @@ from streamctl.reports.table import Alarming, Cell, Table
 from streamctl.text import counted, duration_text, seconds_text
 from streamkeep import Consumer, TopicPartition
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError, UnknownTopicError
+from streamkeep_common.queues import is_letter_of
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, UnfinishedRecord
 
 STATES = ("backlog", "leased", "waiting", "blocked", "dead")
+TOTALS = ("acknowledged", "discarded")
 OLD_LEASE_MS = 60_000
 RETENTION_WARNING = 0.5
 """Warn when the oldest job's age reaches this fraction of the topic's retention time."""
@@ -82,7 +84,8 @@ async def dead_letters(cluster: Cluster, name: str, limit: int) -> list[DeadLett
         if start < end:
             await consumer.assign({partition: start})
             async for record in consumer:
-                letters.append(_dead_letter(record))
+                if is_letter_of(name, record.headers):
+                    letters.append(_dead_letter(record))
                 if len(letters) == limit or record.offset >= end - 1:
                     break
     return letters
@@ -130,6 +133,7 @@ def queue_fields(view: QueueView) -> dict[str, object]:
         "dead_letters": definition.dead_letters,
         "expired": info.expired,
         "superseded": info.superseded,
+        **{name: _total(info, name) for name in TOTALS},
         "members": [_worker_fields(each) for each in info.members],
         "oldest": [_job_fields(view, info.oldest)] if info.HasField("oldest") else [],
         "blocking": [_job_fields(view, each) for each in info.blocking],
@@ -147,8 +151,15 @@ def queue_tables(view: QueueView) -> list[Table]:
 def definition_table(info: QueueInfo) -> Table:
     definition = info.definition
     delay = duration_text(definition.delay_ms) if definition.HasField("delay_ms") else None
-    row = ("key" if definition.orders_by_key else None, delay, definition.dead_letters, info.expired)
-    return Table(("ORDER", "DELAY", "DEAD LETTERS", "EXPIRED"), [row])
+    row = ("key" if definition.orders_by_key else None, delay, definition.dead_letters)
+    totals = (info.expired, info.superseded, *(_total(info, name) for name in TOTALS))
+    columns = ("ORDER", "DELAY", "DEAD LETTERS", "EXPIRED", "SUPERSEDED", *map(str.upper, TOTALS))
+    return Table(columns, [(*row, *totals)])
+
+
+def _total(info: QueueInfo, name: str) -> int | None:
+    """Return a count that the queue keeps only from feature level 11 on."""
+    return getattr(info, name) if info.HasField(name) else None  # type: ignore[arg-type]
 
 
 def workers_table(info: QueueInfo) -> Table:
@@ -216,6 +227,10 @@ def findings(view: QueueView) -> Iterator[str]:
         yield f"the oldest job is {age} old, and the topic keeps records for {retention}"
     if info.expired:
         yield f"the topic deleted {counted(info.expired, 'record')} that the queue had not finished"
+    if info.superseded:
+        yield f"compaction removed {counted(info.superseded, 'record')} that the queue had not finished"
+    if info.is_incomplete:
+        yield "the counts may be too low, because the queue has not heard from every partition's leader yet"
 
 
 def _obstacles(view: QueueView) -> Iterator[str]:
@@ -226,8 +241,17 @@ def _obstacles(view: QueueView) -> Iterator[str]:
         yield "too many jobs are unfinished, so no new records are read until some finish"
     if not info.members and (info.backlog or info.waiting):
         yield "the queue has no workers"
-    elif info.backlog and not info.is_paused and all(each.leased >= each.capacity for each in info.members):
+    elif (
+        info.backlog > info.undecided
+        and not info.is_paused
+        and all(each.leased >= each.capacity for each in info.members)
+    ):
         yield "all workers are busy"
+    if info.undecided:
+        yield (
+            f"an open transaction holds back {counted(info.undecided, 'record')}; "
+            "`streamctl transaction list` shows it"
+        )
     if info.next_due_ms:
         yield f"the next waiting job is due in {seconds_text(max(0, info.next_due_ms - view.now_ms) / 1_000)}"
     if info.blocked:

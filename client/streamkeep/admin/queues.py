@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from streamkeep.client import Client
+from streamkeep.groups.offsets import fetch_offsets
 from streamkeep.offsets import OffsetQuestion, list_offsets
 from streamkeep.routing import Host, find_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.errors import (
+    AuthorizationFailedError,
     OffsetOutOfRangeError,
     StreamkeepError,
     UnknownGroupError,
     UnknownTopicError,
+    UnsupportedFeatureError,
 )
 from streamkeep_proto.v1.broker_pb2 import ListedOffset
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -37,8 +42,42 @@ async def create_queue(
         create.start_offsets.extend(
             end.offset if each.offset < 0 else each.offset for each, end in zip(found, ends, strict=True)
         )
+    if letters := await earlier_letters(client, queue, definition.dead_letters):
+        create.queue.earlier_letters.CopyFrom(letters)
     request = AlterQueueRequest(queue=queue, create=create)
     await group_host(client, queue).call(methods.ALTER_QUEUE, request, timeout_s=client.request_timeout_s)
+
+
+async def earlier_letters(client: Client, queue: str, topic: str) -> DeadLetterEnd | None:
+    """If the queue does not exist yet, but its dead-letter topic does, return that topic's end."""
+    try:
+        await describe_queue(client, queue)
+    except UnknownGroupError:
+        with suppress(UnknownTopicError, AuthorizationFailedError):
+            (end,) = await _offsets(client, [TopicPartition(topic, 0)], "latest")
+            return DeadLetterEnd(topic_id=end.topic_id, offset=end.offset)
+    except (AuthorizationFailedError, UnsupportedFeatureError):  # Creating the queue reports these better.
+        pass
+    return None
+
+
+async def is_empty(client: Client, queue: str, partitions: list[TopicPartition]) -> bool:
+    """Return whether every job that was stored before this call returned is finished or dead."""
+    # The host learns of new records with a delay, so its progress is compared with the leaders' own ends.
+    if _unfinished(await describe_queue(client, queue)):
+        return False
+    committed = (await fetch_offsets(client, {queue: ()}, timeout_s=client.request_timeout_s))[queue]
+    if isinstance(committed, StreamkeepError):
+        raise committed
+    ends = await _offsets(client, partitions, "latest")
+    return all(
+        each in committed and committed[each].offset >= end.offset
+        for each, end in zip(partitions, ends, strict=True)
+    )
+
+
+def _unfinished(info: QueueInfo) -> int:
+    return info.backlog + info.leased + info.waiting + info.blocked
 
 
 async def describe_queue(client: Client, queue: str) -> QueueInfo:

@@ -40,7 +40,9 @@ from streamkeep.producer.delivery import RecordMetadata
 from streamkeep.producer.interceptors import ProducerInterceptor
 from streamkeep.producer.metrics import ProducerMetrics
 from streamkeep.producer.record import ProducerRecord
-from streamkeep.queues.jobs import Reject, Retry
+from streamkeep.queues.interceptors import JobInterceptor
+from streamkeep.queues.jobs import Postpone, Reject, Retry
+from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.security import Password, Tls, Token
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.image.access import Acl, Quota
@@ -66,6 +68,9 @@ __all__ = [
     "ProducerMetrics",
     "ProducerRecord",
     "QueueConsumer",
+    "QueueMetrics",
+    "JobInterceptor",
+    "Postpone",
     "Quota",
     "Record",
     "RecordMetadata",

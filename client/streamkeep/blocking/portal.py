@@ -12,6 +12,7 @@ import os
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial
 from typing import Any, Protocol, TypeVar, TypeVarTuple
 
@@ -134,7 +135,7 @@ class Portal:
         with self._starting:
             if self._loop is None:
                 loop = asyncio.new_event_loop()
-                thread = threading.Thread(target=loop.run_forever, name=THREAD_NAME, daemon=True)
+                thread = threading.Thread(target=_serve, args=[loop], name=THREAD_NAME, daemon=True)
                 thread.start()
                 client_log.relay_from(thread)
                 self._thread, self._loop = thread, loop
@@ -178,6 +179,14 @@ class Portal:
             client_log.flush()
         if not thread.is_alive():
             loop.close()
+
+
+def _serve(loop: asyncio.AbstractEventLoop) -> None:
+    """Run the loop until it is stopped. An application's task that exits must not end every blocking client."""
+    while True:
+        with suppress(SystemExit, KeyboardInterrupt):  # The task keeps the exception for whoever awaits it.
+            loop.run_forever()
+            return
 
 
 async def _leave(resources: list[LoopResource]) -> None:

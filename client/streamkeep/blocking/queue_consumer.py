@@ -14,10 +14,14 @@ from streamkeep.blocking.client import Client, on_loop
 from streamkeep.blocking.handle import Handle
 from streamkeep.blocking.portal import PORTAL
 from streamkeep.queues.consumer import QueueConsumer as AsyncioQueueConsumer
-from streamkeep.queues.jobs import BaseJob, BaseJobs, Reject, Retry, Verdict
+from streamkeep.queues.interceptors import JobInterceptor
+from streamkeep.queues.jobs import BaseJob, BaseJobs, Postpone, Reject, Retry, Verdict
+from streamkeep.queues.metrics import QueueMetrics
+from streamkeep.queues.options import RunOptions
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
 from streamkeep.stop_signals import handling_stop_signals
+from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 
@@ -37,6 +41,10 @@ class Job(BaseJob[K, V]):
         """Count a failure, and deliver the job again after `after_ms` or the consumer's backoff."""
         self._settle(Retry(after_ms=after_ms))
 
+    def postpone(self, *, after_ms: int) -> None:
+        """Deliver the job again after `after_ms`, without counting a failure or a delivery."""
+        self._settle(Postpone(after_ms=after_ms))
+
     def reject(self, reason: str = "") -> None:
         """Move the job to the dead-letter topic instead of retrying it."""
         self._settle(Reject(reason))
@@ -46,7 +54,7 @@ class Job(BaseJob[K, V]):
         self._settle("released")
 
     def _settle(self, verdict: Verdict) -> None:
-        PORTAL.call(partial(self._lease.owner.settle, [self], verdict))
+        PORTAL.call(partial(self._state.lease.owner.settle, [self], verdict))
 
 
 class Jobs(BaseJobs[Job[K, V]]):
@@ -59,6 +67,10 @@ class Jobs(BaseJobs[Job[K, V]]):
     def retry(self, *, after_ms: int | None = None) -> None:
         """Retry every job that has no outcome yet; see `Job.retry`."""
         PORTAL.call(partial(self._settle_rest, Retry(after_ms=after_ms)))
+
+    def postpone(self, *, after_ms: int) -> None:
+        """Postpone every job that has no outcome yet; see `Job.postpone`."""
+        PORTAL.call(partial(self._settle_rest, Postpone(after_ms=after_ms)))
 
     def reject(self, reason: str = "") -> None:
         """Move every job that has no outcome yet to the dead-letter topic; see `Job.reject`."""
@@ -73,7 +85,7 @@ class QueueConsumer(Handle, Generic[K, V]):
     """A worker that takes jobs from a work queue. The arguments are those of `streamkeep.QueueConsumer`.
 
     Use it in a `with` statement, or call `close`. Heartbeats are sent in the background, so a job may take
-    any time unless `max_processing_ms` is set.
+    any time unless `max_processing_ms` is set. They need the GIL, so give CPU-bound work to `processes`.
     """
 
     def __init__(
@@ -87,14 +99,15 @@ class QueueConsumer(Handle, Generic[K, V]):
         dead_letters: str | None = None,
         key_serializer: Serializer[K] = BYTES,  # type: ignore[assignment]  # K and V default to bytes
         value_serializer: Serializer[V] = BYTES,  # type: ignore[assignment]
-        max_failures: int | None = 10,
-        max_losses: int | None = 5,
+        max_failures: int | None = DEFAULT_MAX_FAILURES,
+        max_losses: int | None = DEFAULT_MAX_LOSSES,
         backoff_ms: int = 1_000,
         max_backoff_ms: int = 300_000,
         max_processing_ms: int | None = None,
         close_timeout_ms: int = 25_000,
         session_timeout_ms: int | None = None,
         client_id: str = "",
+        interceptors: Sequence[JobInterceptor] = (),
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         network: Network | None = None,
@@ -124,27 +137,43 @@ class QueueConsumer(Handle, Generic[K, V]):
         """Join the queue, and create it if it does not exist. `with`, `run` and `take` call this."""
         self._call(self._on_loop.start)
 
-    def run(self, handler: Callable[[Job[K, V]], object], *, concurrency: int = 1) -> None:
+    def run(
+        self,
+        handler: Callable[[Job[K, V]], object],
+        *,
+        concurrency: int = 1,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        until: Literal["empty"] | None = None,
+    ) -> None:
         """Call `handler` for each job, in `concurrency` threads, until `stop` is called.
 
         A job is acknowledged when its handler returns, and retried with backoff if it raises. In the main
         thread, SIGTERM and Ctrl-C call `stop`, unless the program has its own signal handlers. A second
         signal has its usual effect.
 
-        A running handler cannot be interrupted, so it should check `job.is_lost`. That becomes true if this
+        A running thread cannot be interrupted, so it should check `job.is_lost`. That becomes true if this
         worker's lease on the job ends, if the handler exceeds `max_processing_ms`, or if it is still running
         `close_timeout_ms` into a shutdown. The handler's result is then ignored.
+
+        `streamkeep.QueueConsumer.run` describes the other arguments, and the errors.
         """
         if inspect.iscoroutinefunction(handler):
             raise TypeError("a coroutine function needs streamkeep.QueueConsumer, not the blocking one")
         with _stopping_on_signals(self.stop):
-            self._call(self._on_loop._run, handler, concurrency)
+            self._call(
+                self._on_loop._run, handler, RunOptions(concurrency, processes, max_jobs_per_process, until)
+            )
 
     def take(self, max_jobs: int = 500, *, timeout_ms: int | None = None) -> Jobs[K, V]:
         """Wait for at least one job, and return up to `max_jobs`. The result is empty if no job arrives
         within `timeout_ms`, or if `stop` has been called.
         """
         return Jobs(self._on_loop._member, self._call(self._on_loop._take, max_jobs, timeout_ms))
+
+    def metrics(self) -> QueueMetrics:
+        """Return a snapshot of this worker's counters."""
+        return self._run(self._on_loop.metrics)
 
     def stop(self) -> None:
         """Take no more jobs, and let `run` return. Any thread or signal handler may call this."""

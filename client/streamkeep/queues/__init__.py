@@ -1,5 +1,6 @@
 """The client side of work queues.
 
 `consumer` has the public class, `QueueConsumer`. `member` holds the leased jobs and reports their outcomes to
-the broker, `handlers` calls the application's handler for each job, and `letters` writes dead letters.
+the broker, `handlers` calls the application's handler for each job, `processes` does so in child processes,
+and `letters` writes dead letters.
 """

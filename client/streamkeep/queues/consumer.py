@@ -5,26 +5,34 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import fields
 from types import TracebackType
-from typing import Any, Generic, Literal, Self
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self
 
+from streamkeep.admin.admin import Admin
+from streamkeep.admin.queues import is_empty
 from streamkeep.client import Client, client_for
 from streamkeep.consumer.decoding import BatchDecoder
-from streamkeep.queues.handlers import HandlerPool
+from streamkeep.queues.handlers import HandlerPool, check_handler
+from streamkeep.queues.interceptors import JobInterceptor
 from streamkeep.queues.jobs import Job, Jobs
 from streamkeep.queues.member import QueueMember
-from streamkeep.queues.options import QueueOptions, check_number
+from streamkeep.queues.metrics import QueueMetrics
+from streamkeep.queues.options import MAX_CONCURRENCY, QueueOptions, RunOptions, check_number
 from streamkeep.queues.threads import Handler
 from streamkeep.security import Credentials, Tls
 from streamkeep.serializers import BYTES, K, Serializer, V
-from streamkeep_common.errors import ClosedError
-from streamkeep_common.queues import MAX_DELAY_MS, queue_definition
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import ClosedError, StreamkeepError
+from streamkeep_common.queues import DEFAULT_MAX_FAILURES, DEFAULT_MAX_LOSSES, MAX_DELAY_MS, queue_definition
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.network import Network
 from streamkeep_common.tasks import start_task
 
-MAX_CONCURRENCY = 10_000
+if TYPE_CHECKING:
+    from streamkeep.queues.processes.parent import Child
+
 FLUSH_S = 5.0
 """How long `run` and `close` wait for the broker to store the outcomes of the last jobs."""
 
@@ -47,8 +55,8 @@ class QueueConsumer(Generic[K, V]):
 
     max_failures    a job that has failed this many times goes to the dead-letter topic (default 10). With
                     None, it is retried forever.
-    max_losses      a job also goes there once this many workers have died or timed out while they held it
-                    (default 5).
+    max_losses      a job also goes there once this many workers have died or timed out while they ran it
+                    alone (default 5).
     backoff_ms      the delay before the first retry (default 1000). It doubles up to `max_backoff_ms`.
     max_processing_ms
                     a handler that runs for longer is cancelled, and its job fails (default: no limit).
@@ -57,6 +65,7 @@ class QueueConsumer(Generic[K, V]):
     session_timeout_ms
                     a silent worker loses its jobs after this long (default: the broker's setting, 10000).
     client_id       the name that operators see (default: the name of the program).
+    interceptors    `JobInterceptor`s around each call of `run`'s handler, such as `otel.TracingWorker`.
 
     The other arguments are those of `Consumer`. A job that the serializers cannot decode goes to the
     dead-letter topic.
@@ -73,14 +82,15 @@ class QueueConsumer(Generic[K, V]):
         dead_letters: str | None = None,
         key_serializer: Serializer[K] = BYTES,  # type: ignore[assignment]  # K and V default to bytes
         value_serializer: Serializer[V] = BYTES,  # type: ignore[assignment]
-        max_failures: int | None = 10,
-        max_losses: int | None = 5,
+        max_failures: int | None = DEFAULT_MAX_FAILURES,
+        max_losses: int | None = DEFAULT_MAX_LOSSES,
         backoff_ms: int = 1_000,
         max_backoff_ms: int = 300_000,
         max_processing_ms: int | None = None,
         close_timeout_ms: int = 25_000,
         session_timeout_ms: int | None = None,
         client_id: str = "",
+        interceptors: Sequence[JobInterceptor] = (),
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         network: Network | None = None,
@@ -90,14 +100,12 @@ class QueueConsumer(Generic[K, V]):
         given = locals()
         options = QueueOptions(**{each.name: given[each.name] for each in fields(QueueOptions)})
         definition = queue_definition(queue, topic, order=order, delay_ms=delay_ms, dead_letters=dead_letters)
-        self._owns_client = not isinstance(bootstrap, Client)
+        self._interceptors, self._owns_client = _checked(interceptors), not isinstance(bootstrap, Client)
         seams = {"network": network, "clock": clock, "rng": rng}
         self._client = client_for(bootstrap, tls, credentials, client_id=client_id, **seams)
-        decoder = BatchDecoder(key_serializer, value_serializer)
-        self._member = QueueMember(self._client, queue, definition, options, decoder)
-        self._is_started = False
-        self._starting = asyncio.Lock()
-        self._running = asyncio.Lock()
+        self._topic, self._serializers = topic, (key_serializer, value_serializer)
+        self._member = QueueMember(self._client, queue, definition, options, BatchDecoder(*self._serializers))
+        self._is_started, self._starting, self._running = False, asyncio.Lock(), asyncio.Lock()
         self._closing: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -127,7 +135,15 @@ class QueueConsumer(Generic[K, V]):
                 await self._member.join()
                 self._is_started = True
 
-    async def run(self, handler: Callable[[Job[K, V]], object], *, concurrency: int = 1) -> None:
+    async def run(
+        self,
+        handler: Callable[[Job[K, V]], object],
+        *,
+        concurrency: int = 1,
+        processes: int | None = None,
+        max_jobs_per_process: int | None = None,
+        until: Literal["empty"] | None = None,
+    ) -> None:
         """Call `handler` for each job, for up to `concurrency` jobs at once, until `stop` is called.
 
         A job is acknowledged when its handler returns. If the handler raises, the job is retried with
@@ -135,20 +151,58 @@ class QueueConsumer(Generic[K, V]):
         function in threads. If this call is cancelled, the running handlers are cancelled and their jobs are
         released.
 
-        The call continues through broker failures, but raises an error if the topic is deleted or access is
-        revoked.
-        """
-        await self._run(handler, concurrency)
+        processes       run the handler in this many child processes instead, one job in each. A child that
+                        dies or exceeds `max_processing_ms` fails only its job, and is replaced. Raises
+                        TypeError if the children cannot import the handler or the serializers.
+        max_jobs_per_process
+                        replace a child after this many jobs, for handlers that leak memory.
+        until           with "empty", return once no job of the queue is unread, running or waiting.
 
-    async def _run(self, handler: Handler, concurrency: int) -> None:
-        check_number("concurrency", concurrency, 1, MAX_CONCURRENCY)
-        pool = HandlerPool(self._member, handler, concurrency)
+        The call continues through broker failures, but raises an error if the topic is deleted or access is
+        revoked. If the worker can do no more work, as when all its threads are stuck or the handler's pool
+        is broken, it closes the consumer and raises the reason.
+        """
+        await self._run(handler, RunOptions(concurrency, processes, max_jobs_per_process, until))
+
+    async def _run(self, handler: Handler, options: RunOptions) -> None:
+        check_handler(handler)
         self._check_not_running()
         async with self._running:
             await self.start()
-            await pool.run()
+            async with self._children(handler, options) as children:
+                pool = HandlerPool(self._member, handler, children, self._interceptors)
+                await pool.run(self._is_empty if options.until else None)
+        if pool.failure is not None:
+            await self.close()
+            raise pool.failure
         await self._member.flush(FLUSH_S)
         self._member.raise_failure()
+
+    def _children(
+        self, handler: Handler, options: RunOptions
+    ) -> AbstractAsyncContextManager[Sequence[Child | None]]:
+        if options.processes is None:
+            return nullcontext([None] * options.concurrency)
+        from streamkeep.queues.processes import child, parent
+
+        program = child.Program(handler, *self._serializers)
+        return parent.children(self._member, program, options.processes, options.max_jobs_per_process)
+
+    async def _is_empty(self) -> bool:
+        try:
+            async with Admin(self._client) as admin:
+                count = len((await admin.describe_topic(self._topic)).partitions)
+            partitions = [TopicPartition(self._topic, number) for number in range(count)]
+            return await is_empty(self._client, self._member.queue, partitions)
+        except StreamkeepError as error:
+            if not error.retriable:
+                raise
+            self._member.log("cannot tell whether queue '%s' is empty: %s", self._member.queue, error.message)
+            return False
+
+    def metrics(self) -> QueueMetrics:
+        """Return a snapshot of this worker's counters."""
+        return self._member.metrics()
 
     async def take(self, max_jobs: int = 500, *, timeout_ms: int | None = None) -> Jobs[K, V]:
         """Wait for at least one job, and return up to `max_jobs`. The result is empty after `timeout_ms`, and
@@ -198,3 +252,11 @@ class QueueConsumer(Generic[K, V]):
         finally:
             if self._owns_client:
                 await self._client.close()
+
+
+def _checked(interceptors: Sequence[JobInterceptor]) -> list[JobInterceptor]:
+    checked = list(interceptors)
+    for each in checked:
+        if not callable(getattr(each, "around", None)):
+            raise TypeError(f"a queue's interceptors must be JobInterceptors, not {each!r}")
+    return checked

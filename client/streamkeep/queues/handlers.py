@@ -1,80 +1,115 @@
 """Runs a handler for each job of a queue, in a fixed number of long-lived tasks.
 
 A job is acknowledged only if its handler returned without having been interrupted. A handler that suppresses
-its cancellation and returns has therefore not succeeded.
+its cancellation and returns has therefore not succeeded. A pool that can do no more work stops and raises.
 """
 
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
+import contextvars
 import inspect
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import BrokenExecutor
 from functools import partial
-from typing import Any
+from math import inf
+from typing import TYPE_CHECKING, Any
 
-from streamkeep.queues.jobs import AnyJob, Reject, Retry
-from streamkeep.queues.member import YIELD_S, QueueMember
+from streamkeep.queues.contexts import in_context
+from streamkeep.queues.demand import YIELD_S
+from streamkeep.queues.interceptors import JobInterceptor, intercepted
+from streamkeep.queues.jobs import AnyJob, Postpone, Reject, Retry, state_of
+from streamkeep.queues.member import QueueMember
+from streamkeep.queues.results import UnusableResult, complete, is_shut_down_pool
 from streamkeep.queues.threads import Handler, HandlerThread
-from streamkeep_common.tasks import start_task
+from streamkeep_common.tasks import cancel_and_wait, start_task
+
+if TYPE_CHECKING:
+    from streamkeep.queues.processes.parent import Child
 
 CANCEL_TIMEOUT_S = 2.0
-"""How long a cancelled handler may clean up before its job is released regardless."""
+"""How long a cancelled handler may clean up before its job is released, or failed, regardless."""
+WATCH_S = 0.25
+STUCK_S = 5.0
+"""A worker gives up once every handler has overrun by this much, or by `max_processing_ms` if that is more.
+"""
+UNWRITABLE_S = 60.0
+"""It also gives up once dead letters that are being refused have taken all its capacity for this long."""
+MAX_UNUSABLE_RESULTS = 3
+"""And once its handler has returned something unusable this many times in a row."""
 
 
 class _Slot:
-    """One of the `concurrency` places in which a job handler can run. The slot's task handles one job after
-    another, and is replaced if it is cancelled.
+    """One of the places in which a job handler can run. The slot's task handles one job after another, and is
+    replaced if it is cancelled.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, child: Child | None) -> None:
+        self.child = child
+        self.thread = HandlerThread()
         self.job: AnyJob | None = None
-        self.thread: HandlerThread | None = None
+        """The job whose handler the task is waiting for."""
+        self.abandoned: AnyJob | None = None
+        """A job that is over, but whose thread or future could not be cancelled, and so keeps the slot."""
+        self.deadline_s = inf
 
-    async def in_thread(self, function: Callable[[], object]) -> object:
-        """Call a blocking function in this object's own worker thread, which starts on first use."""
-        self.thread = self.thread or HandlerThread()
-        return await self.thread.run(function)
+
+def check_handler(handler: object) -> None:
+    if not callable(handler) or inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+        raise TypeError(f"the handler must be a function or a coroutine function, not {handler!r}")
 
 
 class HandlerPool:
-    """Runs the handlers of one `QueueConsumer.run` call."""
+    """Runs the handlers of one `QueueConsumer.run` call, one for each item of `children`.
 
-    def __init__(self, member: QueueMember, handler: Handler, concurrency: int) -> None:
-        if (
-            not callable(handler)
-            or inspect.isgeneratorfunction(handler)
-            or inspect.isasyncgenfunction(handler)
-        ):
-            raise TypeError(f"the handler must be a function or a coroutine function, not {handler!r}")
+    An item is the process in which that handler runs, or None for this process.
+    """
+
+    def __init__(
+        self,
+        member: QueueMember,
+        handler: Handler,
+        children: Sequence[Child | None],
+        interceptors: Sequence[JobInterceptor],
+    ) -> None:
+        self.failure: BaseException | None = None
+        """Why the pool cannot work any more."""
         self._member = member
         self._handler: Callable[[Any], Any] = handler
+        self._interceptors = interceptors
         self._is_async = inspect.iscoroutinefunction(handler)
-        self._free_slots = concurrency
-        """The current concurrency limit. It is reduced by one for each thread that is stuck in the handler of
-        an abandoned job.
-        """
+        self._is_direct = self._is_async and not (
+            children[0] or interceptors or member.options.max_processing_ms
+        )
+        self._context = contextvars.copy_context()
         self._tasks: dict[asyncio.Task[None], _Slot] = {}
-        self._slots = [_Slot() for _ in range(concurrency)]
+        self._slots = [_Slot(each) for each in children]
         self._is_cancelling = False
-        self._crash: BaseException | None = None
+        self._unusable_count = 0
         self._yielded_s = 0.0
 
-    async def run(self) -> None:
-        """Handle jobs until the member stops, and then give the running handlers time to finish."""
+    async def run(self, is_empty: Callable[[], Awaitable[bool]] | None = None) -> None:
+        """Handle jobs until the member stops, and then give the running handlers time to finish.
+
+        With `is_empty`, also return once the worker is idle and that function confirms it for the queue.
+        """
         member = self._member
         member.on_jobs_lost = self._cancel_lost
-        member.ask_for(self._free_slots, prefetches=True)
+        member.ask_for(len(self._slots), prefetches=True)
         for slot in self._slots:
             self._start(slot)
+        waits = [start_task(member.stopped.wait()), start_task(self._watch(is_empty))]
         try:
-            await member.stopped.wait()
-            if self._tasks and member.failure is None:
-                await asyncio.wait(list(self._tasks), timeout=member.options.close_timeout_ms / 1_000)
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+            overdue_s = member.client.clock.monotonic() - CANCEL_TIMEOUT_S
+            busy = [task for task, slot in self._tasks.items() if slot.job and slot.deadline_s > overdue_s]
+            if busy and member.failure is None:
+                await asyncio.wait(busy, timeout=member.options.close_timeout_ms / 1_000)
         finally:
+            for each in waits:
+                each.cancel()
             await self._cancel_all()
-        if self._crash is not None:
-            raise self._crash
+            await cancel_and_wait(*waits)
 
     def _start(self, slot: _Slot) -> None:
         task = start_task(self._work(slot), name=f"streamkeep-queue-{self._member.queue}")
@@ -85,15 +120,21 @@ class HandlerPool:
         slot = self._tasks.pop(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             if not isinstance(error, KeyboardInterrupt | SystemExit):  # asyncio has raised those already.
-                self._crash = error
+                self._give_up(error)
             self._member.stop()
         elif not (self._is_cancelling or self._member.stopped.is_set()):
             self._start(slot)
 
+    def _give_up(self, error: BaseException) -> None:
+        if self.failure is None:
+            self.failure = error
+        self._member.stop()
+
     def _cancel_lost(self) -> None:
         for task, slot in self._tasks.items():
-            if slot.job is not None and slot.job._status == "lost" and not slot.job._is_interrupted:
-                slot.job._is_interrupted = True
+            state = slot.job and state_of(slot.job)
+            if state and state.status == "lost" and not state.is_interrupted:
+                state.interrupt()
                 task.cancel()
 
     async def _cancel_all(self) -> None:
@@ -102,7 +143,7 @@ class HandlerPool:
         self._member.ask_for(0)
         running = [slot.job for slot in self._slots if slot.job is not None]
         for job in running:
-            job._is_interrupted = True
+            state_of(job).interrupt()
         for task in self._tasks:
             task.cancel()
         try:
@@ -112,48 +153,87 @@ class HandlerPool:
             for job in running:
                 self._member.release(job)
             for slot in self._slots:
-                if slot.thread is not None:
-                    slot.thread.close()
+                self._free(slot, slot.abandoned or slot.job)
+                slot.thread.close()
+
+    # --- watching ---
+
+    async def _watch(self, is_empty: Callable[[], Awaitable[bool]] | None) -> None:
+        """Return once the pool has given up, or there is nothing left to do."""
+        clock, writable_s = self._member.client.clock, self._member.client.clock.monotonic()
+        while self.failure is None:
+            await clock.sleep(WATCH_S)
+            now_s, refusals = clock.monotonic(), self._member.letter_refusals
+            if (limit_ms := self._member.options.max_processing_ms) is not None:
+                self._check_deadlines(now_s, limit_ms)
+            if len(refusals) < len(self._slots):
+                writable_s = now_s
+            elif now_s - writable_s >= UNWRITABLE_S:
+                refusals[0].add_note("The worker stopped because it cannot write its dead letters.")
+                self._give_up(refusals[0])
+            try:
+                if is_empty is not None and self._is_idle and await is_empty() and self._is_idle:
+                    return
+            except Exception as error:
+                self._give_up(error)
+
+    @property
+    def _is_idle(self) -> bool:
+        return not self._member.held_count and all(slot.job is None for slot in self._slots)
+
+    def _check_deadlines(self, now_s: float, limit_ms: int) -> None:
+        for slot in self._slots:
+            is_deaf = slot.job is not None and now_s > slot.deadline_s + CANCEL_TIMEOUT_S
+            if is_deaf and slot.job and state_of(slot.job).status == "leased":  # It ignores its cancellation.
+                self._failed(slot.job, self._overrun(slot.job))
+        if all(now_s > slot.deadline_s + max(STUCK_S, limit_ms / 1_000) for slot in self._slots):
+            self._give_up(
+                RuntimeError(
+                    f"the worker of queue '{self._member.queue}' cannot work: all {len(self._slots)} of its "
+                    f"handlers have exceeded max_processing_ms={limit_ms} and do not return. Restart it, and "
+                    "give the handler's calls timeouts, or use `processes`, which can be killed"
+                )
+            )
 
     # --- one slot ---
 
     async def _work(self, slot: _Slot) -> None:
-        member, monotonic = self._member, self._member.client.clock.monotonic
-        while not self._is_cancelling:
-            if slot.thread is not None:
-                await self._wait_for_thread(slot.thread)
+        member, monotonic, child = self._member, self._member.client.clock.monotonic, slot.child
+        while not (self._is_cancelling or member.stopped.is_set()):
+            if slot.abandoned is not None and slot.thread.call is not None:
+                await asyncio.shield(slot.thread.call)
+                self._free(slot, slot.abandoned)
             if (now_s := monotonic()) - self._yielded_s > YIELD_S:
                 await asyncio.sleep(0)
                 self._yielded_s = now_s = monotonic()
-            if (job := member.next_job(now_s)) is not None:
+            if child is not None and not child.is_ready:
+                await child.replace()
+            elif (job := member.next_job(now_s)) is not None:
                 await self._handle(slot, job)
-            elif not await member.wait_for_jobs():
-                return
+                del job  # An idle slot must not keep its last job in memory.
+            else:
+                await member.wait_for_jobs()
 
-    async def _wait_for_thread(self, thread: HandlerThread) -> None:
-        """Wait until the handler's thread has finished its job. A thread cannot be cancelled, so it counts
-        against `concurrency` even after its job was lost or timed out.
-        """
-        if thread.call is not None and not thread.call.done():
-            self._resize(-1)
-            try:
-                await asyncio.shield(thread.call)
-            finally:
-                self._resize(1)
-
-    def _resize(self, change: int) -> None:
-        self._free_slots += change
-        if not self._is_cancelling:
-            self._member.ask_for(self._free_slots, prefetches=True)
+    def _free(self, slot: _Slot, job: AnyJob | None) -> None:
+        slot.abandoned, slot.deadline_s, slot.thread.call = None, inf, None
+        if job is not None:
+            self._member.handler_ended(job)
 
     async def _handle(self, slot: _Slot, job: AnyJob) -> None:
-        slot.job = job
+        slot.job, state, context = job, state_of(job), self._context.copy()
+        state.start()
         try:
-            if self._is_async and self._member.options.max_processing_ms is None:
-                if (result := await self._handler(job)) is not None:
-                    await _complete(slot, result)
-            else:
-                await self._call_in_time(slot, job)
+            try:
+                if not self._is_direct:
+                    await in_context(context, self._call(slot, job))
+                elif (result := await in_context(context, self._handler(job))) is not None:
+                    await in_context(context, complete(result, slot.thread))
+            finally:
+                slot.job = None
+                if slot.thread.call is None or slot.thread.call.done():
+                    self._free(slot, job)
+                else:
+                    slot.abandoned = job
         except Exception as error:
             self._failed(job, error)
         except GeneratorExit:  # The event loop is gone.
@@ -162,59 +242,67 @@ class HandlerPool:
             self._failed(job, error)
             raise
         else:
-            if job._is_interrupted:
-                self._member.release(job)
-            else:
-                self._member.apply(job, job._verdict)
-        finally:
-            slot.job = None
+            self._unusable_count = 0
+            self._member.apply(job, "released" if state.is_interrupted else state.verdict or "acknowledged")
+
+    async def _call(self, slot: _Slot, job: AnyJob) -> None:
+        if self._interceptors:
+            with intercepted(self._interceptors, job, self._member.queue):
+                await self._call_in_time(slot, job)
+        else:
+            await self._call_in_time(slot, job)
 
     async def _call_in_time(self, slot: _Slot, job: AnyJob) -> None:
-        limit_ms = self._member.options.max_processing_ms
-        call = partial(self._handler, job)
-        scope = asyncio.timeout(None if limit_ms is None else limit_ms / 1_000)
+        if (limit_ms := self._member.options.max_processing_ms) is None:
+            await self._call_handler(slot, job)
+            return
+        slot.deadline_s = self._member.client.clock.monotonic() + limit_ms / 1_000
+        scope = asyncio.timeout(limit_ms / 1_000)
         try:
             async with scope:
-                await _complete(slot, call() if self._is_async else slot.in_thread(call))
+                await self._call_handler(slot, job)
         except TimeoutError:
             if not scope.expired():
                 raise
         if scope.expired():
-            job._is_interrupted = True
-            raise TimeoutError(f"the handler ran for longer than max_processing_ms={limit_ms}")
+            raise self._overrun(job)
+
+    async def _call_handler(self, slot: _Slot, job: AnyJob) -> None:
+        if slot.child is not None:
+            await slot.child.handle(job)
+            return
+        call = partial(self._handler, job)
+        if (result := await (call() if self._is_async else slot.thread.run(call))) is not None:
+            await complete(result, slot.thread)
+
+    def _overrun(self, job: AnyJob) -> TimeoutError:
+        state_of(job).interrupt()
+        limit_ms = self._member.options.max_processing_ms
+        return TimeoutError(f"the handler ran for longer than max_processing_ms={limit_ms}")
 
     def _failed(self, job: AnyJob, error: BaseException) -> None:
-        if self._is_cancelling or isinstance(error, KeyboardInterrupt):
-            self._member.release(job)
-            return
         while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:  # as from a TaskGroup
             error = error.exceptions[0]
-        if job._status != "lost" and not isinstance(error, Retry | Reject):
+        if self._is_cancelling or isinstance(error, KeyboardInterrupt):
+            self._member.release(job)
+        elif isinstance(error, BrokenExecutor):
+            # Any of the pool's jobs may have broken it, so they count as lost, and the broker finds out
+            # which.
+            self._member.abandon(job)
+            self._give_up(error)
+        elif is_shut_down_pool(error):
+            self._member.release(job)
+            self._give_up(error)
+        else:
+            self._fail(job, error)
+
+    def _fail(self, job: AnyJob, error: BaseException) -> None:
+        self._unusable_count = self._unusable_count + 1 if isinstance(error, UnusableResult) else 0
+        if isinstance(error, UnusableResult):
+            error = TypeError(str(error))
+            if self._unusable_count >= MAX_UNUSABLE_RESULTS:
+                self._give_up(error)
+        if state_of(job).status != "lost" and not isinstance(error, Retry | Reject | Postpone):
             message = "the handler failed on offset %d of %s-%d (delivery %d)"
             self._member.log(message, job.offset, job.topic, job.partition, job.delivery_count, error=error)
         self._member.fail(job, error)
-
-
-async def _complete(slot: _Slot, result: Any) -> None:
-    """Wait for a handler's result if it is a coroutine or a future, so that the job is not acknowledged
-    before its work is done. Raises TypeError for a generator, whose code has not run.
-    """
-    previous = None
-    while result is not previous:  # Some objects return themselves when they are awaited.
-        previous = result
-        if inspect.isawaitable(result):
-            result = await result
-        elif isinstance(result, concurrent.futures.Future):
-            result = await asyncio.wrap_future(result)
-        elif _is_blocking_future(result):
-            result = await slot.in_thread(result.result)
-        elif inspect.isgenerator(result) or inspect.isasyncgen(result):
-            raise TypeError(
-                "the handler returned a generator, so its body never ran and the job was not processed; "
-                "use a function without `yield`"
-            )
-
-
-def _is_blocking_future(value: object) -> bool:
-    """Return whether the value has the methods `done` and `result`, as a blocking `Delivery` does."""
-    return all(callable(getattr(type(value), name, None)) for name in ("done", "result"))

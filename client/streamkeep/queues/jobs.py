@@ -1,17 +1,22 @@
-"""The jobs that a queue consumer returns, and the exceptions with which a handler retries or rejects one."""
+"""The jobs that a queue consumer returns, and the exceptions with which a handler decides on one."""
 
 from __future__ import annotations
 
-from collections.abc import Coroutine, Iterator, Sequence
-from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
+from bisect import bisect_left
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from functools import partial
+from operator import attrgetter
+from typing import Any, Generic, Literal, NamedTuple, Protocol, Self, TypeVar
 
-from streamkeep.consumer.records import ConsumedBatch, Record
+from streamkeep.consumer.records import ConsumedBatch, Headers, Record
 from streamkeep.groups.membership import GroupMember
 from streamkeep.producer.transactions.offsets import TransactionJobs
+from streamkeep.queues.copies import JobCopy, RawJob, without_nulls
 from streamkeep.queues.options import check_number
 from streamkeep.queues.settlements import Settlements
+from streamkeep.queues.states import JobState, Status
 from streamkeep.serializers import K, V
-from streamkeep_common.queues import MAX_DELAY_MS
+from streamkeep_common.queues import DEAD_LETTERS, MAX_DELAY_MS
 from streamkeep_proto.v1.queues_pb2 import OffsetRanges
 
 
@@ -26,6 +31,21 @@ class Retry(Exception):  # noqa: N818 - an instruction, not an error
         self.after_ms = after_ms
 
 
+class Postpone(Exception):  # noqa: N818 - an instruction, not an error
+    """Raise this in a handler to have the job delivered again after `after_ms` without counting a failure, as
+    for a rate limit. Nothing limits how often a job is postponed.
+    """
+
+    def __init__(self, reason: str = "", *, after_ms: int) -> None:
+        super().__init__(reason)
+        check_number("after_ms", after_ms, 0, MAX_DELAY_MS)
+        self.after_ms = after_ms
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Let it travel from a process pool, although `after_ms` is not among its `args`."""
+        return partial(type(self), after_ms=self.after_ms), self.args
+
+
 class Reject(Exception):  # noqa: N818 - an instruction, not an error
     """Raise this in a handler to move the job to the dead-letter topic without retrying it. The exception's
     message is stored with the dead letter.
@@ -35,21 +55,16 @@ class Reject(Exception):  # noqa: N818 - an instruction, not an error
         super().__init__(reason)
 
 
-Verdict = Literal["acknowledged", "released"] | Retry | Reject
+Verdict = Literal["acknowledged", "released"] | Retry | Postpone | Reject
 """The outcome that the application requests for a job."""
-
-Status = Literal["leased", "staged", "dying", "acknowledged", "dead", "released", "retried", "lost"]
-"""The state of a job on this worker. "staged" means that a transaction is committing the job's
-acknowledgement, and "dying" that its dead letter is being written.
-"""
 
 
 def statuses_after(verdict: Verdict) -> tuple[Status, ...]:
-    """Return the statuses that a job can have after the application has acknowledged, released, retried or
-    rejected it (`verdict`).
-    """
+    """Return the statuses that a job can have after the application has given its `verdict`."""
     if isinstance(verdict, Retry):
         return "retried", "dying", "dead"
+    if isinstance(verdict, Postpone):
+        return ("postponed",)
     return ("dying", "dead") if isinstance(verdict, Reject) else (verdict,)
 
 
@@ -79,13 +94,15 @@ class Lease(NamedTuple):
     failures: int
     losses: int
     raw: ConsumedBatch[bytes, bytes]
+    """The records as they are stored. A header's value can be None."""
     received_s: float
+    decoded_bytes: int
 
 
 class BaseJob(Record[K, V]):
     """The base class of the asyncio and the blocking `Job`."""
 
-    __slots__ = ("_is_interrupted", "_lease", "_status", "_verdict")
+    __slots__ = ("_state",)
 
     def __init__(self, lease: Lease, offset: int, timestamp_ms: int, key: K | None, value: V | None) -> None:
         self._batch = lease.raw  # type: ignore[assignment]  # Only its headers and partition are read.
@@ -93,25 +110,43 @@ class BaseJob(Record[K, V]):
         self.timestamp_ms = timestamp_ms
         self.key = key
         self.value = value
-        self._lease = lease
-        self._status: Status = "leased"
-        self._is_interrupted = False
-        self._verdict: Verdict = "acknowledged"
-        """The outcome to report if the job's handler returns before an outcome has been reported."""
+        self._state: JobState[Lease, Verdict] = JobState(lease)
+
+    @property
+    def id(self) -> str:
+        """The job's identity, by which a handler can recognize a repetition. It is the same for every
+        delivery, also after a redrive or a failover, and differs for every other record of any topic. Treat
+        it as opaque text of at most 300 characters.
+        """
+        return raw_job(self).id
+
+    @property
+    def headers(self) -> Headers:
+        """The (name, value) pairs in the order in which they were sent. A name may occur more than once."""
+        return without_nulls(self._batch.headers_at(self.offset))
 
     @property
     def delivery_count(self) -> int:
         """The number of this delivery attempt, starting at 1. It rises with each failure, and each time a
         worker dies while it holds the job.
         """
-        return self._lease.failures + self._lease.losses + 1
+        return self._state.lease.failures + self._state.lease.losses + 1
 
     @property
     def is_lost(self) -> bool:
         """Whether the handler should stop, because another worker may have the job by now. An async handler
         need not check this, because it is cancelled automatically.
         """
-        return self._is_interrupted or self._status == "lost"
+        return self._state.is_interrupted or self._state.status == "lost"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Give another process, such as a pool's, a copy of the job's fields."""
+        return JobCopy, (raw_job(self), self.key, self.value)
+
+    def __copy__(self) -> Self:
+        copy = type(self)(self._state.lease, self.offset, self.timestamp_ms, self.key, self.value)
+        copy._state = self._state
+        return copy
 
     def __repr__(self) -> str:
         where = f"{self._batch.topic_partition} offset={self.offset}"
@@ -121,12 +156,33 @@ class BaseJob(Record[K, V]):
 AnyJob = BaseJob[Any, Any]
 J = TypeVar("J", bound=AnyJob)
 
+state_of: Callable[[AnyJob], JobState[Lease, Verdict]] = attrgetter("_state")
+"""Returns a job's state, which is not for applications."""
+
+
+def raw_job(job: AnyJob) -> RawJob:
+    """Return the job's record as it is stored, whatever the handler has done to the job's attributes."""
+    lease = state_of(job).lease
+    raw = lease.raw
+    index = bisect_left(raw.offsets, job.offset)
+    return RawJob(
+        raw.topic,
+        raw.partition,
+        job.offset,
+        raw.timestamps_ms[index],
+        None if raw.keys is None else raw.keys[index],
+        raw.values[index],
+        raw.headers.get(index, ()),
+        job.delivery_count,
+        lease.partition == DEAD_LETTERS,
+    )
+
 
 class Job(BaseJob[K, V]):
-    """A `Record` of a work queue. This worker holds it until it is settled by `ack`, `retry`, `reject` or
-    `release`.
+    """A `Record` of a work queue. This worker holds it until it is settled by `ack`, `retry`, `postpone`,
+    `reject` or `release`.
 
-    The four methods that settle it return once the outcome is as durable as an acknowledged record. They
+    The methods that settle it return once the outcome is as durable as an acknowledged record. They
     raise LeaseLostError if the worker no longer holds the job or the outcome is unknown, and RuntimeError if
     the job already has another outcome. A handler passed to `QueueConsumer.run` need not call these methods,
     because `run` settles the job when the handler returns or raises.
@@ -143,6 +199,10 @@ class Job(BaseJob[K, V]):
         `max_failures` the job becomes a dead letter instead."""
         return self._settle(Retry(after_ms=after_ms))
 
+    def postpone(self, *, after_ms: int) -> Coroutine[Any, Any, None]:
+        """Deliver the job again after `after_ms`, without counting a failure or a delivery."""
+        return self._settle(Postpone(after_ms=after_ms))
+
     def reject(self, reason: str = "") -> Coroutine[Any, Any, None]:
         """Move the job to the dead-letter topic. If that write fails, this raises the error, and the consumer
         keeps the job and keeps trying.
@@ -157,8 +217,8 @@ class Job(BaseJob[K, V]):
         """Record the job's outcome (`verdict`), and return a coroutine that reports it to the broker."""
         # Record it now: if a handler forgets to await `retry` or `reject`, the job must not be acknowledged
         # automatically when the handler returns.
-        self._verdict = verdict
-        return self._lease.owner.settle([self], verdict)
+        self._state.request(verdict)
+        return self._state.lease.owner.settle([self], verdict)
 
 
 class BaseJobs(TransactionJobs, Generic[J]):
@@ -217,7 +277,8 @@ class BaseJobs(TransactionJobs, Generic[J]):
         rest = [
             job
             for job in self._jobs
-            if job._status in ("leased", "lost") or (job._status in same and job in self._unconfirmed)
+            if (status := state_of(job).status) in ("leased", "lost")
+            or (status in same and job in self._unconfirmed)
         ]
         self._unconfirmed.update(rest)
         await self._owner.settle(rest, verdict)
@@ -250,7 +311,7 @@ class Jobs(BaseJobs[Job[K, V]]):
     """The jobs that one `take` returned. It is a sequence of `Job`, and properties such as `values` list one
     field of every job.
 
-    `ack`, `retry`, `reject` and `release` apply to every job that has no outcome yet.
+    `ack`, `retry`, `postpone`, `reject` and `release` apply to every job that has no outcome yet.
     `Producer.transaction(jobs)` acknowledges them when it commits, and retries them if it aborts.
     """
 
@@ -261,6 +322,10 @@ class Jobs(BaseJobs[Job[K, V]]):
     async def retry(self, *, after_ms: int | None = None) -> None:
         """Retry every job that has no outcome yet; see `Job.retry`."""
         await self._settle_rest(Retry(after_ms=after_ms))
+
+    async def postpone(self, *, after_ms: int) -> None:
+        """Postpone every job that has no outcome yet; see `Job.postpone`."""
+        await self._settle_rest(Postpone(after_ms=after_ms))
 
     async def reject(self, reason: str = "") -> None:
         """Move every job that has no outcome yet to the dead-letter topic; see `Job.reject`."""

@@ -25,7 +25,7 @@ def leased_records(
     """
     partition, columns = (
         lease.ranges.partitions[0],
-        decode_batch(LogSegment.FromString(lease.frame).batches[0]),
+        decode_batch(LogSegment.FromString(lease.frame).batches[0], null_headers=True),
     )
     if len(columns) != sum(lease.ranges.lengths):
         ranges, keys, headers = unpack_ranges(lease.ranges), columns.keys, columns.headers

@@ -5,37 +5,35 @@ credentials.
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_left
-from collections.abc import Sequence
 from contextlib import suppress
-from typing import Literal, NamedTuple
+from typing import Literal
 
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.dead_letters import PREFIX, TOPIC_SETTINGS, TRUNCATED, send_dead_letter
 from streamkeep.producer.producer import Producer
-from streamkeep.queues.jobs import AnyJob
+from streamkeep.queues.copies import RawJob
+from streamkeep.queues.jobs import AnyJob, raw_job
 from streamkeep_common.errors import (
     BatchTooLargeError,
     RecordDecodeError,
+    StreamkeepError,
     TopicExistsError,
     UnknownTopicError,
 )
 from streamkeep_common.limits import KIB, MAX_BATCH_BYTES, MAX_RECORDS_BYTES
-from streamkeep_common.queues import DEAD_LETTERS
 
 Cause = Literal["rejected", "undecodable", "failures", "losses"]
 
 _ORIGIN = ("topic", "part", "offset")
 _LARGE_BYTES = MAX_BATCH_BYTES - 64 * KIB
 """Records larger than this may need compression to fit into a batch once dead-letter headers are added."""
-
-
-class _Original(NamedTuple):
-    key: bytes | None
-    value: bytes | None
-    headers: Sequence[tuple[str, bytes]]
-    timestamp_ms: int
+_EXCERPTS = ((64 * KIB, 4_000), (4 * KIB, 400), (64, 40))
+"""Ever smaller letters for a record that does not fit: the bytes of its key and value, and the characters of
+its error.
+"""
+_SETTINGS_S = 1.0
+"""How long the topic's settings are trusted, and how long a letter waits for them."""
 
 
 class LetterWriter:
@@ -50,50 +48,54 @@ class LetterWriter:
         self._producer: Producer | None = None
         self._preparing = asyncio.Lock()
         self._has_topic = False
+        self._keeps_timestamps = False
+        self._settings_expire_s = float("-inf")
 
     async def write(self, job: AnyJob, cause: Cause, error: BaseException) -> None:
         """Write the job to the dead-letter topic and wait for the acknowledgement. Raises StreamkeepError on
         failure.
         """
+        record = raw_job(job)
         facts = {
             "queue": self._queue,
-            **dict(zip(_ORIGIN, (job.topic, str(job.partition), str(job.offset)), strict=True)),
+            **dict(zip(_ORIGIN, record.origin, strict=True)),
             "cause": cause,
             "deliveries": str(job.delivery_count),
             "type": type(error).__name__,
             "message": error_message(error),
+            "id": record.id,
+            "timestamp": str(record.timestamp_ms),
         }
-        original = _original(job)
-        # A replayed dead letter that fails again keeps the topic, partition and offset of the first record.
-        if job._lease.partition == DEAD_LETTERS:
-            earlier = dict(original.headers)
-            facts |= {
-                name: earlier[PREFIX + name].decode(errors="replace")
-                for name in _ORIGIN
-                if PREFIX + name in earlier
-            }
-            kept = [
-                each
-                for each in original.headers
-                if each[0].removeprefix(PREFIX) not in facts or not each[0].startswith(PREFIX)
-            ]
-            original = original._replace(headers=kept)
+        if record.is_redriven:  # A letter that fails again keeps the timestamp of the first record too.
+            if first_ms := dict(record.headers).get(f"{PREFIX}timestamp"):
+                facts["timestamp"] = first_ms.decode(errors="replace")
+            replaced = {PREFIX + name for name in facts}
+            record = record._replace(headers=[each for each in record.headers if each[0] not in replaced])
         try:
-            await self._send(original, facts)
+            await self._send(record, facts)
         except UnknownTopicError:
             self._has_topic = False
             raise
 
-    async def _send(self, original: _Original, facts: dict[str, str]) -> None:
+    async def _send(self, record: RawJob, facts: dict[str, str]) -> None:
         producer = await self._prepare()
-        if len(original.key or b"") + len(original.value or b"") > _LARGE_BYTES:
+        if not self._keeps_timestamps:
+            record = record._replace(timestamp_ms=self._client.clock.now_ms())
+        if len(record.key or b"") + len(record.value or b"") <= _LARGE_BYTES:
             with suppress(BatchTooLargeError):
-                async with Producer(
-                    self._client, compression="zstd", buffer_bytes=MAX_RECORDS_BYTES
-                ) as large:
-                    await (await send_dead_letter(large, self._topic, original, facts, partition=0))
+                await self._deliver(producer, record, facts)
                 return
-        await (await send_dead_letter(producer, self._topic, original, facts, partition=0))
+        # A producer of its own sends the letter in a batch of its own.
+        async with Producer(self._client, compression="zstd", buffer_bytes=MAX_RECORDS_BYTES) as alone:
+            *attempts, last = (record, facts), *(_excerpt(record, facts, *each) for each in _EXCERPTS)
+            for attempt in attempts:
+                with suppress(BatchTooLargeError):
+                    await self._deliver(alone, *attempt)
+                    return
+            await self._deliver(alone, *last)
+
+    async def _deliver(self, producer: Producer, record: RawJob, facts: dict[str, str]) -> None:
+        await (await send_dead_letter(producer, self._topic, record, facts, partition=0))  # type: ignore[arg-type]
 
     async def close(self) -> None:
         if self._producer is not None:
@@ -104,10 +106,26 @@ class LetterWriter:
             if not self._has_topic:
                 await self._create_if_missing()
                 self._has_topic = True
+            if self._client.clock.monotonic() >= self._settings_expire_s:
+                self._keeps_timestamps = await self._is_timeless()
+                self._settings_expire_s = self._client.clock.monotonic() + _SETTINGS_S
             if self._producer is None:
                 self._producer = Producer(self._client)
             await self._producer.start()
             return self._producer
+
+    async def _is_timeless(self) -> bool:
+        """Return whether the topic is known to accept any timestamp, and to delete nothing by age.
+
+        Otherwise a letter needs the current time, so that it stays for the topic's whole retention.
+        """
+        try:
+            async with asyncio.timeout(_SETTINGS_S), Admin(self._client) as admin:
+                settings = await admin.describe_topic_settings(self._topic)
+        except (StreamkeepError, TimeoutError):
+            return False
+        names = ("retention_ms", "timestamp_before_max_ms", "timestamp_after_max_ms")
+        return all(name in settings and settings[name].value == "-1" for name in names)
 
     async def _create_if_missing(self) -> None:
         """Create the dead-letter topic unless it exists. Its existence is checked first, because a worker may
@@ -132,13 +150,13 @@ def error_message(error: BaseException) -> str:
 
 
 def is_truncated_letter(job: AnyJob) -> bool:
-    """Return whether the job comes from the dead-letter topic, and its record was cut short to fit there."""
-    return job._lease.partition == DEAD_LETTERS and any(name == TRUNCATED for name, _ in job.headers)
+    """Return whether a redriven job's record was cut short to fit into the dead-letter topic."""
+    return any(name == TRUNCATED for name, _ in job.headers)
 
 
-def _original(job: AnyJob) -> _Original:
-    """Return the job's record as stored in the topic, unaffected by the serializers and the handler."""
-    raw = job._lease.raw
-    index = bisect_left(raw.offsets, job.offset)
-    key = None if raw.keys is None else raw.keys[index]
-    return _Original(key, raw.values[index], job.headers, raw.timestamps_ms[index])
+def _excerpt(
+    record: RawJob, facts: dict[str, str], size_bytes: int, characters: int
+) -> tuple[RawJob, dict[str, str]]:
+    key, value = (each and each[:size_bytes] for each in (record.key, record.value))
+    shorter = {"message": facts["message"][:characters], TRUNCATED.removeprefix(PREFIX): "true"}
+    return record._replace(key=key, value=value, headers=()), facts | shorter

@@ -9,21 +9,35 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from streamkeep.admin.admin import Admin
+from streamkeep.admin.queues import earlier_letters
 from streamkeep.client import Client
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.groups.membership import NEVER, GroupMember
 from streamkeep.groups.session import MemberSession
-from streamkeep.queues.jobs import AnyJob, Job, Lease, Reject, Retry, Verdict, statuses_after
+from streamkeep.queues.demand import MAX_UNSTARTED_BYTES, ByteWindow, Demand
+from streamkeep.queues.jobs import (
+    AnyJob,
+    Job,
+    Lease,
+    Postpone,
+    Reject,
+    Retry,
+    Verdict,
+    state_of,
+    statuses_after,
+)
 from streamkeep.queues.leases import decode_jobs, leased_records, make_jobs
 from streamkeep.queues.letters import Cause, LetterWriter, error_message, is_truncated_letter
+from streamkeep.queues.metrics import QueueMetrics
 from streamkeep.queues.options import QueueOptions
 from streamkeep.queues.settlements import Outcome, Settlements, ranges_of
+from streamkeep.queues.states import Status
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
@@ -38,27 +52,22 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.image import QUEUES_FEATURE_LEVEL
-from streamkeep_common.limits import MAX_GROUP_NAME, MIB
-from streamkeep_common.queues import DEAD_LETTERS, MAX_HELD, pack_ranges
+from streamkeep_common.limits import MAX_GROUP_NAME
+from streamkeep_common.queues import DEAD_LETTERS, pack_ranges
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_proto.v1 import queues_pb2
 from streamkeep_proto.v1.groups_pb2 import JoinGroup, MemberRequest, MemberResponse
 
-MAX_PREFETCH = 5_000
-MAX_PREFETCH_BYTES = 32 * MIB
 UNSTARTED_S = 1.0
 """A job that has waited this long without starting is released, so that another member can take it."""
 FIRST_LEASE_S = 1.0
 """The minimum timeout of a `take` call that must first request jobs from the broker, so that they have time
 to arrive.
 """
-YIELD_S = 0.005
-"""How often to yield to the event loop between jobs, so that outcomes and heartbeats are sent even if the
-handlers never await anything.
-"""
 MAINTENANCE_S = 0.25
 LETTER_RETRY_S = 1.0
 LOGS_PER_S = 10
+_NO_LIMIT = 2**32 - 1
 _UNKNOWN_OUTCOMES = (TransactionOutcomeUnknownError, ProducerFencedError)
 
 _logger = get_logger(__name__)
@@ -94,9 +103,13 @@ class QueueMember:
         self._session = MemberSession(client, self._request, self, extension=self)
         self._writer = LetterWriter(client, queue, definition.dead_letters)
         self._settlements = Settlements()
-        self._demand = _Demand(client.clock.monotonic())
+        self._demand = Demand(client.clock.monotonic())
         self._held: dict[AnyJob, None] = {}
         self._unstarted: deque[AnyJob] = deque()
+        self._window = ByteWindow()
+        self._lingering: set[AnyJob] = set()
+        """The jobs that the worker no longer holds, but whose handlers still occupy a slot."""
+        self._outcomes: Counter[Status] = Counter()
         self._letters: dict[AnyJob, asyncio.Task[None]] = {}
         self._undecoded: dict[asyncio.Task[None], list[AnyJob]] = {}
         """The jobs whose schemas are still being fetched, keyed by the task that fetches them."""
@@ -106,8 +119,8 @@ class QueueMember:
         self._maintaining: asyncio.Task[None] | None = None
         self._is_leaving = False
         self._expires_s = NEVER
-        self._sent_capacity: int | None = None
-        """The job capacity last sent to the broker, or None before the stream's first request."""
+        self._sent: queues_pb2.QueueRequest | None = None
+        """The limits last sent to the broker, or None before the stream's first request."""
         self._logs = (0, 0)
         """The current second and the number of job warnings in it, for limiting the log rate."""
 
@@ -118,11 +131,23 @@ class QueueMember:
         if self._maintaining is None:
             async with Admin(self.client) as admin:
                 self._request.queue.topic_id = (await admin.describe_topic(self._definition.topic)).topic_id
+            if letters := await earlier_letters(self.client, self.queue, self._definition.dead_letters):
+                self._request.queue.earlier_letters.CopyFrom(letters)
             self._session.start()
             self._maintaining = start_task(self._maintain())
         if not await self._until(lambda: self._session.is_accepted or self.failure is not None):
             raise TimedOutError(f"no broker has accepted this worker into queue '{self.queue}'")
         self.raise_failure()
+
+    def metrics(self) -> QueueMetrics:
+        outcomes = ("acknowledged", "retried", "postponed", "released", "dead", "lost")
+        return QueueMetrics(
+            received=len(self._held) + self._outcomes.total(),
+            held=len(self._held),
+            unstarted=len(self._unstarted),
+            unstarted_bytes=self._waiting_bytes(),
+            **{name: self._outcomes[name] for name in outcomes},  # type: ignore[index]
+        )
 
     def raise_failure(self) -> None:
         if self.failure is not None:
@@ -192,6 +217,8 @@ class QueueMember:
             now_s = self.client.clock.monotonic()
             if self._release_unstarted(now_s - UNSTARTED_S):
                 self._demand.shrink(self.started_count)
+            if self._sent is not None and self._has_new_limits(self._limits()):
+                self._session.wake()
             is_expiring = now_s + MAINTENANCE_S >= self._session.membership.session_expires_s
             if self._definition.orders_by_key and is_expiring and self._held:
                 self._give_up_jobs()
@@ -207,7 +234,7 @@ class QueueMember:
             "queue '%s' is unreachable, so its running jobs are cancelled to keep their order", self.queue
         )
         for job in self._held:
-            self._settlements.add("released", job._lease.partition, job.offset)
+            self._settlements.add("released", state_of(job).lease.partition, job.offset)
         self._lose_jobs()
 
     # --- handing out jobs ---
@@ -215,6 +242,22 @@ class QueueMember:
     @property
     def started_count(self) -> int:
         return len(self._held) - len(self._unstarted)
+
+    @property
+    def held_count(self) -> int:
+        return len(self._held)
+
+    @property
+    def letter_refusals(self) -> list[Exception]:
+        """The error for each dead letter that is being refused for a reason that will not pass by itself."""
+        return [each for each in self._letter_errors.values() if not getattr(each, "retriable", False)]
+
+    def handler_ended(self, job: AnyJob) -> None:
+        """Note that nothing runs for this job any more, so its slot can take another."""
+        state_of(job).end()
+        if self._lingering and job in self._lingering:
+            self._lingering.remove(job)
+            self._session.wake()
 
     def ask_for(self, capacity: int, *, prefetches: bool = False) -> None:
         """Set how many jobs this worker asks the broker for. With `prefetches`, it asks for more when its
@@ -269,7 +312,7 @@ class QueueMember:
 
     def _release_unstarted(self, received_before_s: float) -> bool:
         count = len(self._unstarted)
-        while self._unstarted and self._unstarted[0]._lease.received_s < received_before_s:
+        while self._unstarted and state_of(self._unstarted[0]).lease.received_s < received_before_s:
             self._finish(self._unstarted.popleft(), "released")
         return len(self._unstarted) < count
 
@@ -278,21 +321,28 @@ class QueueMember:
     def apply(self, job: AnyJob, verdict: Verdict, chance: float | None = None) -> None:
         if isinstance(verdict, Exception):
             self.fail(job, verdict, chance)
-        elif job._status == "leased":
+        elif state_of(job).status == "leased":
             self._finish(job, verdict)
 
     def release(self, job: AnyJob) -> None:
-        if job._status == "leased":
+        if state_of(job).status == "leased":
             self._finish(job, "released")
+
+    def abandon(self, job: AnyJob) -> None:
+        """Forget a job without an outcome, so that the broker counts it as lost when the worker leaves."""
+        if state_of(job).status == "leased":
+            self._let_go(job, "lost")
 
     def fail(self, job: AnyJob, error: BaseException, chance: float | None = None) -> None:
         """Retry a failed job, or move it to the dead-letter topic. `chance` is a random number from 0 to 1
         that sets the jitter of the retry delay.
         """
-        if job._status != "leased":
+        if state_of(job).status != "leased":
             return
-        failures, limit = job._lease.failures, self.options.max_failures
-        if isinstance(error, Reject):
+        failures, limit = state_of(job).lease.failures, self.options.max_failures
+        if isinstance(error, Postpone):
+            self._finish(job, "postponed", error.after_ms)
+        elif isinstance(error, Reject):
             self._bury(job, "rejected", error)
         elif limit is not None and failures + 1 >= limit:
             self._bury(job, "failures", error)
@@ -303,14 +353,22 @@ class QueueMember:
             self._finish(job, "retried", self.options.backoff_after_ms(failures, chance))
 
     def _finish(self, job: AnyJob, outcome: Outcome, delay_ms: int = 0) -> None:
-        job._status = outcome
-        del self._held[job]
-        self._settlements.add(outcome, job._lease.partition, job.offset, delay_ms)
+        self._settlements.add(outcome, self._let_go(job, outcome).partition, job.offset, delay_ms)
         self._demand.finished += outcome != "released"
         self._session.wake()
 
+    def _let_go(self, job: AnyJob, status: Status) -> Lease:
+        """Give a held job its final status, and return its lease."""
+        state = state_of(job)
+        state.move(status)
+        del self._held[job]
+        self._outcomes[status] += 1
+        if state.is_running:
+            self._lingering.add(job)
+        return state.lease
+
     def _bury(self, job: AnyJob, cause: Cause, error: BaseException) -> None:
-        job._status = "dying"
+        state_of(job).move("dying")
         self._letters[job] = task = start_task(self._write_letter(job, cause, error))
         task.add_done_callback(lambda _task: self._letter_ended(job))
 
@@ -328,7 +386,7 @@ class QueueMember:
                 self._changed.set()
                 self.log("cannot write the dead letter for %s, will retry: %s", where, failure)
                 await self.client.clock.sleep(LETTER_RETRY_S)
-        if job._status == "dying":
+        if state_of(job).status == "dying":
             message = "%s is a dead letter of queue '%s' (%s): %s(%r)"
             self.log(message, where, self.queue, cause, type(error).__name__, error_message(error))
             self._finish(job, "dead")
@@ -355,14 +413,18 @@ class QueueMember:
             _check_may_settle(job, verdict)
         for job in jobs:
             self.apply(job, verdict, chance)
-        for job in [job for job in jobs if job._status == "dying"]:
-            while job._status == "dying" and job not in self._letter_errors:
-                await self._until(lambda job=job: job._status != "dying" or job in self._letter_errors)  # type: ignore[misc]
-            if job._status == "dying":
+        for job in [job for job in jobs if state_of(job).status == "dying"]:
+            while state_of(job).status == "dying" and job not in self._letter_errors:
+                await self._until(
+                    lambda job=job: state_of(job).status != "dying" or job in self._letter_errors
+                )  # type: ignore[misc]
+            if state_of(job).status == "dying":
                 raise self._letter_errors[job].with_traceback(None)
         number = settlements.latest
         await self._until(lambda: settlements.answered >= number or settlements is not self._settlements)
-        if settlements.answered < number or any(job._lease.settlements is not settlements for job in jobs):
+        if settlements.answered < number or any(
+            state_of(job).lease.settlements is not settlements for job in jobs
+        ):
             raise LeaseLostError(
                 f"queue '{self.queue}' has not confirmed the outcome of the job, so the job may run again"
             )
@@ -377,12 +439,12 @@ class QueueMember:
             raise LeaseLostError(
                 f"the consumer of queue '{self.queue}' is closing, and has handed its jobs back"
             )
-        if any(job._status == "staged" for job in jobs):
+        if any(state_of(job).status == "staged" for job in jobs):
             raise LeaseLostError("another transaction is already committing these jobs")
-        staged = [job for job in jobs if job._status == "leased"]
+        staged = [job for job in jobs if state_of(job).status == "leased"]
         for job in staged:
-            job._status = "staged"
-        return pack_ranges(ranges_of((job._lease.partition, job.offset) for job in staged))
+            state_of(job).move("staged")
+        return pack_ranges(ranges_of((state_of(job).lease.partition, job.offset) for job in staged))
 
     def unstage(self, jobs: Sequence[AnyJob], failure: BaseException | None) -> None:
         """Acknowledge a finished transaction's jobs if it committed (`failure` is None), or else fail them.
@@ -393,37 +455,56 @@ class QueueMember:
         chance = self.client.rng.random()
         is_in_doubt = isinstance(failure, _UNKNOWN_OUTCOMES) or not isinstance(failure, Exception)
         for job in jobs:
-            if job._status == "staged" and failure is None:
-                job._status = "acknowledged"
-                del self._held[job]
-            elif job._status == "staged" and is_in_doubt:
-                self._finish(job, "retried", self.options.backoff_after_ms(job._lease.failures, chance))
-            elif job._status in ("staged", "leased") and failure is not None:
-                job._status = "leased"
+            if state_of(job).status == "staged" and failure is None:
+                self._let_go(job, "acknowledged")
+            elif state_of(job).status == "staged" and is_in_doubt:
+                self._finish(
+                    job, "retried", self.options.backoff_after_ms(state_of(job).lease.failures, chance)
+                )
+            elif failure is not None:
+                if state_of(job).status == "staged":
+                    state_of(job).move("leased")
                 self.fail(job, failure, chance)
 
     # --- the queue's part of group requests and responses (the `Extension` protocol) ---
 
     def begin_stream(self) -> None:
-        self._sent_capacity = None
+        self._sent, self._window.received_bytes = None, 0
 
     def fill(self, request: MemberRequest) -> None:
         if not self._session.membership.epoch or self.failure is not None:
             return  # With epoch 0, a member that was removed would rejoin without noticing.
-        is_first = self._sent_capacity is None
-        capacity = 0 if self.stopped.is_set() else self._demand.capacity
+        is_first, limits = self._sent is None, self._limits()
         settlements = self._settlements.take(self.client.clock.monotonic(), with_unanswered=is_first)
-        if settlements or capacity != self._sent_capacity:
-            held = ranges_of((job._lease.partition, job.offset) for job in self._held) if is_first else None
-            request.queue.CopyFrom(
-                queues_pb2.QueueRequest(
-                    settlements=settlements,
-                    held=None if held is None else pack_ranges(held),
-                    capacity=capacity,
-                )
-            )
-            request.queue.SetInParent()
-            self._sent_capacity = capacity
+        if settlements or self._has_new_limits(limits):
+            self._sent = limits
+            request.queue.CopyFrom(limits)
+            request.queue.settlements.extend(settlements)
+            if is_first:
+                held = ranges_of((state_of(job).lease.partition, job.offset) for job in self._held)
+                request.queue.held.CopyFrom(pack_ranges(held))
+                request.queue.held.SetInParent()
+
+    def _limits(self) -> queues_pb2.QueueRequest:
+        wanted = 0 if self.stopped.is_set() else self._demand.capacity
+        free = wanted - len(self._lingering)
+        # A worker without a free slot keeps a capacity, so that the broker expects it to take jobs again.
+        return queues_pb2.QueueRequest(
+            capacity=max(free, min(wanted, 1)),
+            byte_limit=self._window.limit(self._waiting_bytes()) if free > 0 else 0,
+            max_failures=self.options.max_failures or _NO_LIMIT,
+            max_losses=self.options.max_losses or _NO_LIMIT,
+        )
+
+    def _has_new_limits(self, limits: queues_pb2.QueueRequest) -> bool:
+        if self._sent is None or limits.capacity != self._sent.capacity:
+            return True
+        is_toggled = bool(limits.byte_limit) != bool(self._sent.byte_limit)
+        return is_toggled or limits.byte_limit - self._sent.byte_limit >= MAX_UNSTARTED_BYTES // 4
+
+    def _waiting_bytes(self) -> int:
+        undecoded = sum(state_of(jobs[0]).lease.decoded_bytes for jobs in self._undecoded.values())
+        return undecoded + self._window.waiting_bytes(len(self._unstarted))
 
     def receive(self, response: MemberResponse) -> None:
         if response.HasField("accepted") and not response.accepted.is_queue:
@@ -447,11 +528,22 @@ class QueueMember:
                 f"jobs were corrupted in transit: {error.message}; the broker will deliver them again"
             ) from None
         partition, limit = message.ranges.partitions[0], self.options.max_losses
-        lease = Lease(self, self._settlements, partition, message.failures, message.losses, raw, now_s)
+        lease = Lease(
+            self,
+            self._settlements,
+            partition,
+            message.failures,
+            message.losses,
+            raw,
+            now_s,
+            message.decoded_bytes,
+        )
+        self._window.received_bytes += message.decoded_bytes
         self._demand.record_bytes = max(len(message.frame) // len(raw), len(raw.values[0] or b""), 1)
-        if limit is not None and lease.losses >= limit:
+        crashes = message.crashes if message.HasField("crashes") else message.losses
+        if limit is not None and crashes >= limit:
             lost = LeaseLostError(
-                f"{lease.losses} workers died or fell silent while they held this job",
+                f"{crashes} workers died or fell silent while they held this job",
                 advice="The job itself may be the cause.",
             )
             self._hold(make_jobs(self.job_type, lease, raw), "losses", lost)
@@ -488,6 +580,7 @@ class QueueMember:
 
     def _accept(self, lease: Lease) -> None:
         """Decode a lease's records, and queue the jobs for the handlers."""
+        waiting = len(self._unstarted)
         for jobs, undecodable in decode_jobs(self.job_type, lease, self._decoder):
             if undecodable is not None:
                 self._hold(jobs, "undecodable", undecodable)
@@ -495,9 +588,11 @@ class QueueMember:
             if lease.partition == DEAD_LETTERS:
                 truncated = Reject("this dead letter holds only an excerpt of its record")
                 self._hold(list(filter(is_truncated_letter, jobs)), "rejected", truncated)
-                jobs[:] = [job for job in jobs if job._status == "leased"]
+                jobs[:] = [job for job in jobs if state_of(job).status == "leased"]
             self._held.update(dict.fromkeys(jobs))
             self._unstarted.extend(jobs)
+        if count := len(self._unstarted) - waiting:
+            self._window.add(count, lease.decoded_bytes)
 
     def _hold(self, jobs: list[AnyJob], cause: Cause, error: Exception) -> None:
         """Take ownership of these jobs and start moving them to the dead-letter topic, without running a
@@ -534,55 +629,14 @@ class QueueMember:
         self._changed.set()
 
     def _lose_jobs(self) -> None:
-        for job in self._held:
-            job._status = "lost"
-        self._held.clear()
+        for job in list(self._held):
+            self._let_go(job, "lost")
         self._unstarted.clear()
         for task in self._letters.values():
             task.cancel()
         if self.on_jobs_lost is not None:
             self.on_jobs_lost()
         self._changed.set()
-
-
-class _Demand:
-    """Calculates how many jobs a worker asks the broker for.
-
-    It asks for one job per handler, plus as many as the handlers finish in two round trips to the broker.
-    Fast handlers are thus never idle, and slow ones prefetch nothing.
-    """
-
-    def __init__(self, now_s: float) -> None:
-        self.awaited = 0
-        """The number of jobs that calls of `take` are waiting for."""
-        self.finished = 0
-        """The number of jobs that have finished since the last measurement."""
-        self.record_bytes = 1
-        self._base = self._prefetch = 0
-        self._prefetches = False
-        self._measured_s = now_s
-
-    @property
-    def capacity(self) -> int:
-        return min(self._base + min(self._prefetch, MAX_PREFETCH_BYTES // self.record_bytes), MAX_HELD)
-
-    def set(self, base: int, *, prefetches: bool) -> None:
-        self._base, self._prefetch, self._prefetches = base, 0, prefetches
-
-    def measure(self, round_trip_s: float, now_s: float) -> None:
-        elapsed_s = now_s - self._measured_s
-        if self._prefetches and elapsed_s >= round_trip_s and elapsed_s > 0:
-            ahead_s = 2 * (round_trip_s + YIELD_S)  # An outcome can wait for YIELD_S before it is sent.
-            self._prefetch = min(int(self.finished * ahead_s / elapsed_s), MAX_PREFETCH)
-            self.finished, self._measured_s = 0, now_s
-
-    def shrink(self, started: int) -> None:
-        """Lower the number of jobs requested from the broker by dropping the prefetch, because some jobs have
-        waited too long for a handler. `started` is the number of jobs in progress.
-        """
-        self._prefetch = 0
-        if not self._prefetches:
-            self._base = started + self.awaited
 
 
 def _join_request(queue: str, definition: queues_pb2.QueueDefinition, options: QueueOptions) -> JoinGroup:
@@ -596,7 +650,7 @@ def _join_request(queue: str, definition: queues_pb2.QueueDefinition, options: Q
 
 def _check_not_lost(jobs: Sequence[AnyJob]) -> None:
     for job in jobs:
-        if job._status == "lost":
+        if state_of(job).status == "lost":
             raise LeaseLostError(
                 f"this worker no longer holds offset {job.offset} of {job.topic}-{job.partition}"
             )
@@ -604,5 +658,7 @@ def _check_not_lost(jobs: Sequence[AnyJob]) -> None:
 
 def _check_may_settle(job: AnyJob, verdict: Verdict) -> None:
     """Raise RuntimeError if the job already has a different outcome. Repeating an outcome is allowed."""
-    if job._status not in ("leased", "lost", *statuses_after(verdict)):
-        raise RuntimeError(f"offset {job.offset} of {job.topic}-{job.partition} is already {job._status}")
+    if state_of(job).status not in ("leased", "lost", *statuses_after(verdict)):
+        raise RuntimeError(
+            f"offset {job.offset} of {job.topic}-{job.partition} is already {state_of(job).status}"
+        )

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Literal
 
 from streamkeep.user_values import whole_number
 from streamkeep_common.queues import MAX_DELAY_MS
 
+MAX_CONCURRENCY = 10_000
+MAX_PROCESSES = 1_024
 JITTER = 0.2
 """The largest fraction by which a retry delay is randomly shortened, to spread the retries of jobs that
 failed together.
@@ -39,6 +42,29 @@ class QueueOptions:
         """
         nominal_ms = min(self.backoff_ms << min(failures, 40), max(self.backoff_ms, self.max_backoff_ms))
         return round(nominal_ms * (1 - JITTER * chance))
+
+
+@dataclass(frozen=True, slots=True)
+class RunOptions:
+    """The options that `QueueConsumer.run` documents. Raises ValueError if they are invalid."""
+
+    concurrency: int
+    processes: int | None
+    max_jobs_per_process: int | None
+    until: Literal["empty"] | None
+
+    def __post_init__(self) -> None:
+        check_number("concurrency", self.concurrency, 1, MAX_CONCURRENCY)
+        if self.until not in (None, "empty"):
+            raise ValueError(f"until must be 'empty' or None, not {self.until!r}")
+        if self.processes is not None:
+            check_number("processes", self.processes, 1, MAX_PROCESSES)
+            if self.concurrency != 1:
+                raise ValueError("each process runs one job at a time, so give `processes` or `concurrency`")
+        if self.max_jobs_per_process is not None:
+            check_number("max_jobs_per_process", self.max_jobs_per_process, 1, 2**31 - 1)
+            if self.processes is None:
+                raise ValueError("max_jobs_per_process needs `processes`")
 
 
 def check_number(name: str, given: object, lowest: int, highest: int) -> None:

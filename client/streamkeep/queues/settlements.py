@@ -11,7 +11,7 @@ from typing import Literal
 from streamkeep_common.queues import OffsetRange, consecutive, pack_ranges
 from streamkeep_proto.v1.queues_pb2 import Settlement
 
-Outcome = Literal["acknowledged", "dead", "released", "retried"]
+Outcome = Literal["acknowledged", "dead", "released", "postponed", "retried"]
 
 
 class Settlements:
@@ -88,9 +88,11 @@ def _settlement(number: int, offsets: Mapping[tuple[Outcome, int, int], list[int
     settlement = Settlement(number=number)
     for (outcome, partition, delay_ms), each in offsets.items():
         runs = [(partition, start, end) for start, end in consecutive(sorted(each))]
-        ranges[outcome] += runs
+        ranges["released" if outcome == "postponed" else outcome] += runs
         if outcome == "retried":
             settlement.delays_ms.extend([delay_ms] * len(runs))
+        elif outcome in ("released", "postponed"):
+            settlement.release_delays_ms.extend([delay_ms] * len(runs))
     for outcome, rows in ranges.items():
         getattr(settlement, outcome).CopyFrom(pack_ranges(rows))
     return settlement

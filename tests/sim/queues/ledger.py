@@ -9,6 +9,7 @@ from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from streamkeep.queues.jobs import state_of
 from streamkeep.queues.member import QueueMember
 from streamkeep.queues.settlements import Settlements
 from streamkeep_broker.groups.queues.hosted import HostedQueue
@@ -76,13 +77,13 @@ class Ledger:
         self._arrivals[delivery] += 1
         self.require(job.value != ABORTED, COMPLETE, job)
         self.require(self._arrivals[delivery] <= 1 + self._releases[delivery], ONCE, job)
-        self.require(job._lease.failures <= self._retries[delivery[:2]], COUNTED, job)
-        self.require(job._lease.losses <= self._removals, COUNTED, job)
+        self.require(state_of(job).lease.failures <= self._retries[delivery[:2]], COUNTED, job)
+        self.require(state_of(job).lease.losses <= self._removals, COUNTED, job)
         self.require(self._delay_ms is None or now_ms >= job.timestamp_ms + self._delay_ms, DUE, job)
         if self._is_ordered and job.value != ABORTED:
             key, sequence = _position(job)
             self.require(sequence == 0 or (key, sequence - 1) in self._finished, ORDERED, job)
-        if job._lease.losses:
+        if state_of(job).lease.losses:
             self.note("lost job delivered")
 
     def settled(self, job, outcome):
@@ -108,7 +109,7 @@ class Ledger:
 
     # --- hosts ---
 
-    def checked_stream(self, queue, stream, response):
+    def checked_link(self, queue, link, response):
         """Check the leases as they are decided, but count a violation only if they are sent. A deposed host
         may decide anything, as long as it cannot store it."""
         problems = []
@@ -116,13 +117,13 @@ class Ledger:
             for record in offsets_in(unpack_ranges(lease.ranges)):
                 problems += [(EXCLUSIVE, record)] * (record in self._answered_acks)
                 problems += [(COUNTED, record)] * (lease.failures < self._answered_retries[record])
-        member_id, link = next(each for each in queue.links.items() if each[1].stream is stream)
-        problems += [(DUE, member_id)] * (queue.dispatcher.leased_to(member_id) > link.capacity)
+        member_id = next(name for name, each in queue.links.items() if each is link)
+        problems += [(DUE, member_id)] * (queue.dispatcher.leased_to(member_id) > link.request.capacity)
 
-        def send(message):
+        def send(*arguments):
             for invariant, detail in problems:
                 self.require(False, invariant, detail)
-            stream.send(message)
+            link.send(*arguments)
 
         return SimpleNamespace(send=send)
 
@@ -187,11 +188,11 @@ def _worker_hooks(ledger):
 
 def _host_hooks(ledger):
     def leases(correct, queue, turn):
-        return [(ledger.checked_stream(queue, *each), each[1]) for each in correct(queue, turn)]
+        return [(ledger.checked_link(queue, *each[:2]), *each[1:]) for each in correct(queue, turn)]
 
-    def forget_departed(correct, queue):
+    def forget_departed(correct, queue, now_ms):
         before = len(queue.state.holders)
-        correct(queue)
+        correct(queue, now_ms)
         ledger.removed(before - len(queue.state.holders))
 
     def append(correct, queue, slot, value):

@@ -146,7 +146,7 @@ def test_a_record_that_kills_its_worker_is_the_only_dead_letter():
             done.add(job.value)
 
         await world.send(numbered(100))
-        for number in range(5):
+        for number in range(2 + 5):  # beside other jobs, and then alone
             machine = world.spawn_worker(f"worker-{number}", handle, concurrency=30)
             await poisoned.get()
             machine.kill()

@@ -8,8 +8,10 @@ from heapq import nlargest
 from itertools import islice
 
 from streamkeep_broker.groups.queues.hosted import HostedQueue
+from streamkeep_broker.groups.queues.reader import UNKNOWN
 from streamkeep_broker.groups.queues.state import WAITING
 from streamkeep_common.queues import DEAD_LETTERS
+from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1.queues_pb2 import QueueInfo, QueueMemberInfo, UnfinishedRecord
 
 MAX_LISTED = 5
@@ -17,7 +19,7 @@ MAX_LISTED = 5
 
 def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
     state, header, blocked = queue.state, queue.state.header, queue.dispatcher.blocked
-    letters = queue.reader.sources.get(DEAD_LETTERS)
+    sources, letters = queue.reader.sources, queue.dispatcher.letters
     first_dead = max(header.redrive_offset, queue.cursor(DEAD_LETTERS).offset)
     leased_ms = min((each.time_ms for each in state if each.state > WAITING), default=now_ms)
     due_ms = (each.time_ms for each in state if each.state == WAITING and each.time_ms > now_ms)
@@ -26,11 +28,15 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         queue=queue.group.name,
         definition=queue.definition,
         is_paused=header.is_paused,
-        backlog=sum(_backlog(queue, partition) for partition in queue.reader.sources),
+        backlog=sum(_backlog(queue, partition) for partition in sources),
+        undecided=sum(_undecided(queue, partition) for partition in sources),
+        is_incomplete=any(each.end_offset == UNKNOWN for each in sources.values()),
         leased=sum(state.records[holder.number] for holder in state.holders.values()),
         waiting=state.records[WAITING],
-        blocked=queue.dispatcher.blocked_count,
-        dead=0 if letters is None else max(0, letters.end_offset - first_dead),
+        blocked=queue.dispatcher.blocked_total,
+        dead=letters.count(first_dead, queue.reader.end_offset(DEAD_LETTERS)),
+        acknowledged=header.acknowledged if queue.is_extended else None,
+        discarded=header.discarded if queue.is_extended else None,
         expired=header.expired,
         superseded=header.superseded,
         is_at_limit=queue.dispatcher.is_at_limit,
@@ -45,10 +51,16 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
 
 
 def _backlog(queue: HostedQueue, partition: int) -> int:
-    end_offset = queue.reader.sources[partition].end_offset
+    start = queue.cursor(partition).offset
     if partition == DEAD_LETTERS:
-        end_offset = queue.state.header.redrive_offset
-    return max(0, end_offset - queue.cursor(partition).offset)
+        return queue.dispatcher.letters.count(start, queue.state.header.redrive_offset)
+    return max(0, queue.reader.sources[partition].high_watermark - start)
+
+
+def _undecided(queue: HostedQueue, partition: int) -> int:
+    source = queue.reader.sources[partition]
+    count = min(_backlog(queue, partition), source.high_watermark - source.end_offset)
+    return 0 if partition == DEAD_LETTERS else count
 
 
 def _describe_member(queue: HostedQueue, member_id: str) -> QueueMemberInfo:
@@ -58,10 +70,9 @@ def _describe_member(queue: HostedQueue, member_id: str) -> QueueMemberInfo:
         leased=queue.dispatcher.leased_to(member_id),
     )
     if member_id in queue.links and queue.is_connected(member_id):
-        info.client_address, info.capacity = (
-            queue.links[member_id].stream.peer,
-            queue.links[member_id].capacity,
-        )
+        link = queue.links[member_id]
+        is_closed = link.request.HasField("byte_limit") and not link.request.byte_limit
+        info.client_address, info.capacity = link.stream.peer, 0 if is_closed else link.request.capacity
     return info
 
 
@@ -93,6 +104,13 @@ def _describe_record(queue: HostedQueue, partition: int, offset: int) -> Unfinis
 def _problems(queue: HostedQueue) -> Iterator[str]:
     if not queue.state.header.topic_id:
         yield f"topic {queue.definition.topic} does not exist"
+    if queue.topic is not None and (delay_ms := queue.definition.delay_ms):
+        settings = TopicSettings.of(queue.topic.settings)
+        if settings.deletes and 0 <= settings.retention_ms <= delay_ms:
+            yield (
+                f"jobs expire before they are due: delay_ms is {delay_ms}, but the retention_ms of topic "
+                f"{queue.topic.name} is only {settings.retention_ms}"
+            )
     for partition, source in queue.reader.sources.items():
         if source.problem:
             yield f"cannot read {queue.name_of(partition)}: {source.problem}"

@@ -1,4 +1,4 @@
-"""Decides which member of a work queue gets which record, and applies the outcomes that members report.
+"""Leases the records of a work queue to its members, and applies the outcomes that they report.
 
 A record is *leased* to one member until that member acknowledges, retries, releases or dead-letters it, or is
 removed from the group. In a queue ordered by key, a record is *blocked* until all earlier records with its
@@ -11,7 +11,8 @@ This module performs no I/O.
 # broker that takes over the queue rebuilds that list by rereading each partition from its oldest head to the
 # queue's read position, and reads no new records of the partition until it is done. If a head finishes before
 # the next record with its key has been found, it stays stored in the state PARKED, so that later records with
-# that key cannot be delivered first.
+# that key cannot be delivered first. The number of blocked records is stored, so the rebuild ends once all
+# are found, and any that it does not find have been deleted.
 
 from __future__ import annotations
 
@@ -19,22 +20,26 @@ from array import array
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from heapq import heappop, heappush
+from itertools import repeat
 from typing import NamedTuple, Protocol
 
+from streamkeep_broker.groups.queues.due import DueRanges, Lane
 from streamkeep_broker.groups.queues.frames import Frame
+from streamkeep_broker.groups.queues.letters import Letters
 from streamkeep_broker.groups.queues.state import (
+    END,
     NO_CURSOR,
+    NO_HISTORY,
     NO_HOLDER,
     NO_KEY,
     PARKED,
-    SUSPECT_LOSSES,
     WAITING,
     Cursor,
-    Holder,
+    History,
     QueueState,
     Range,
 )
+from streamkeep_broker.groups.queues.workers import Offer, Worker, Workers
 from streamkeep_common.limits import MIB
 from streamkeep_common.queues import DEAD_LETTERS, OffsetRange, consecutive, offsets_in, unpack_ranges
 from streamkeep_proto.v1.queues_pb2 import QueueDefinition, Settlement
@@ -44,7 +49,6 @@ DUE_STEP_MS = 100
 
 Adjacent records then tend to have the same delivery time, and can be stored as one offset range.
 """
-_END = 2**63 - 1
 
 
 class Limits(NamedTuple):
@@ -78,17 +82,19 @@ class Records(Protocol):
         ...
 
     def old_frame(self, partition: int, offset: int) -> Frame | None:
-        """Return the batch that contains `offset`, which is below the queue's read position.
+        """Return the batch that contains `offset`. If it is not cached, start fetching it and return None."""
+        ...
 
-        If the batch is not cached, start fetching it and return None.
-        """
+    def end_offset(self, partition: int) -> int:
+        """Return the offset up to which the partition is known to be readable, or -1."""
         ...
 
 
 class Grant(NamedTuple):
     """Identifies a set of records from one batch that are leased to one member for processing.
 
-    The records all have the same number of failed attempts (`failures`) and lost leases (`losses`).
+    The records all have the same number of failed attempts (`failures`) and lost leases (`losses`), of which
+    `crashes` happened while they ran alone.
     """
 
     member_id: str
@@ -96,38 +102,27 @@ class Grant(NamedTuple):
     frame: Frame
     failures: int
     losses: int
+    crashes: int
 
 
 class Turn:
-    """The state of one pass in which a queue leases records to its members.
+    """One pass in which a queue leases records to its members: the leases so far, and the work it has left."""
 
-    It tracks how many more records each member can take, and the offsets leased to each so far.
-    """
-
-    def __init__(self, rooms: dict[str, int], limits: Limits, now_ms: int) -> None:
-        self.rooms = rooms
-        """How many more records each member can take, by member id, in the order in which they are served."""
+    def __init__(self, limits: Limits, now_ms: int) -> None:
         self.now_ms = now_ms
         self.grants: dict[Grant, list[int]] = {}
         self.records_left = limits.turn_records
-        self._bytes_left = limits.turn_bytes
+        self.bytes_left = limits.turn_bytes
 
     @property
     def is_exhausted(self) -> bool:
         """Whether this pass of leasing records has hit its work limit, so that another pass should follow."""
-        return self.records_left <= 0 or self._bytes_left <= 0
+        return self.records_left <= 0 or self.bytes_left <= 0
 
-    @property
-    def is_open(self) -> bool:
-        return bool(self.rooms) and self.records_left > 0 and self._bytes_left > 0
-
-    def grant(self, grant: Grant, offsets: Sequence[int]) -> None:
-        self.grants.setdefault(grant, []).extend(offsets)
-        self.records_left -= len(offsets)
-        self._bytes_left -= len(offsets) * grant.frame.size_bytes // len(grant.frame.offsets)
-        self.rooms[grant.member_id] -= len(offsets)
-        if not self.rooms[grant.member_id]:
-            del self.rooms[grant.member_id]
+    def reread(self, frame: Frame) -> None:
+        """Account for looking through a batch, which costs less than leasing its records."""
+        self.records_left -= 1 + len(frame.offsets) // 4
+        self.bytes_left -= frame.decoded_bytes
 
 
 class Dispatcher:
@@ -136,8 +131,11 @@ class Dispatcher:
     No result may be sent to a member before the resulting state is replicated.
     """
 
-    def __init__(self, definition: QueueDefinition, state: QueueState, limits: Limits | None = None) -> None:
+    def __init__(
+        self, definition: QueueDefinition, state: QueueState, limits: Limits | None = None, *, name: str = ""
+    ) -> None:
         self.state = state
+        self.letters = Letters(name)
         self.outcomes: Counter[str] = Counter()
         """The number of records with each outcome, such as "acknowledged", since this object was created."""
         self.blocked: dict[tuple[int, int], array[int]] = {}
@@ -149,17 +147,29 @@ class Dispatcher:
         self._orders_by_key = definition.orders_by_key
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
-        # The key is the partition, and whether workers have repeatedly died while processing the records.
-        self._due: dict[tuple[int, bool], list[int]] = {}
-        """Heaps of the start offsets of the record ranges that are ready for delivery."""
+        self._workers = Workers(state)
+        self._due = DueRanges(state)
         self._rebuilding: dict[int, int] = {}
         """The next offset to read in each partition that is being reread, for example after a failover.
 
         Rereading finds the records that must wait for an earlier record with the same key.
         """
         self._log_starts: dict[int, int] = {}
+        self._unfound = state.header.blocked
+        """How many blocked records the rereading has yet to find, or None if that is unknown."""
+        self._deleted_unread = 0
+        """How many offsets retention deleted before they could be reread."""
         for partition in state.cursors:
             self._start_rebuild(partition)
+
+    @property
+    def blocked_total(self) -> int:
+        """The number of blocked records, including those that a new host has not found yet."""
+        return self.blocked_count + (self._unfound or 0)
+
+    @property
+    def is_rebuilding(self) -> bool:
+        return bool(self._rebuilding)
 
     @property
     def is_at_limit(self) -> bool:
@@ -192,24 +202,34 @@ class Dispatcher:
 
         A report that was applied before is ignored.
         """
-        holder = self._holder(member_id)
+        holder = self.state.holder(member_id)
         if settlement.number <= holder.settled:
             return
         self.state.set_holder(member_id, holder._replace(settled=settlement.number))
         self.acknowledge(member_id, unpack_ranges(settlement.acknowledged))
         for each in self.held(member_id, unpack_ranges(settlement.dead)):
             self._finish([each], "dead")
-        for each in self.held(member_id, unpack_ranges(settlement.released)):
-            self._wait(each, "released")
+        delays_ms = settlement.release_delays_ms or repeat(0)
+        for released, delay_ms in zip(unpack_ranges(settlement.released), delays_ms, strict=False):
+            for each in self.held(member_id, [released]):
+                if delay_ms:  # A handler has survived the record, so it is not a suspect.
+                    cleared = each._replace(history=each.history._replace(suspicions=0))
+                    self._wait(cleared, "postponed", now_ms + delay_ms)
+                else:
+                    self._wait(each, "released")
         for retried, delay_ms in zip(unpack_ranges(settlement.retried), settlement.delays_ms, strict=True):
             for each in self.held(member_id, [retried]):
-                self._wait(each._replace(failures=each.failures + 1), "retried", now_ms + delay_ms)
+                tried = self._workers.tried_after(each.history.tried, holder.number)
+                failed = each._replace(
+                    failures=each.failures + 1, history=History(each.history.crashes, 0, tried)
+                )
+                self._wait(failed, "retried", now_ms + delay_ms)
 
     def acknowledge(self, member_id: str, ranges: Iterable[OffsetRange]) -> None:
         if (holder := self.state.holders.get(member_id)) is not None:
             for each in ranges:
                 for run in self._runs_in_state(holder.number, *each):
-                    self._finish(run, "acknowledged")
+                    self.state.header.acknowledged += self._finish(run, "acknowledged")
 
     def release_except(self, member_id: str, kept: Iterable[OffsetRange]) -> None:
         """Make the records leased to the member available again, except those in `kept`.
@@ -226,28 +246,23 @@ class Dispatcher:
             for start, end in consecutive(missing):
                 self._wait(each._replace(start=start, end=end), "released")
 
-    def remove(self, member_ids: Iterable[str]) -> None:
+    def remove(self, member_ids: Iterable[str], now_ms: int) -> None:
         """Forget members that were removed from the group, and make their records available again.
 
-        Each of those records has its count of lost leases incremented.
+        Each of those records counts a loss. It is blamed for a crash only if its member held nothing else.
         """
-        numbers = set()
+        counts = {}
         for member_id in member_ids:
-            numbers.add(self.state.holders[member_id].number)
+            counts[self.state.holders[member_id].number] = self.leased_to(member_id)
             self.state.set_holder(member_id, NO_HOLDER)
-        if any(self.state.records[number] for number in numbers):
-            for each in [each for each in self.state if each.state in numbers]:
-                self._wait(each._replace(losses=each.losses + 1), "lost")
-
-    def _holder(self, member_id: str) -> Holder:
-        """Return the member's entry in the queue's state, creating the entry on first use.
-
-        A new entry gets the lowest unused number, which stands for the member in the stored leases.
-        """
-        if member_id not in self.state.holders:
-            used = {each.number for each in self.state.holders.values()}
-            self.state.set_holder(member_id, Holder(min(set(range(1, len(used) + 2)) - used)))
-        return self.state.holders[member_id]
+        if any(counts.values()):
+            for each in [each for each in self.state if each.state in counts]:
+                crashes, suspicions, tried = each.history
+                tried = self._workers.tried_after(tried, each.state)
+                history = History(crashes + (counts[each.state] == 1), suspicions + 1, tried)
+                self._wait(
+                    each._replace(losses=each.losses + 1, history=history), "lost", min(each.time_ms, now_ms)
+                )
 
     def _wait(self, each: Range, outcome: str, due_ms: int = 0) -> None:
         self.outcomes[outcome] += each.end - each.start
@@ -262,9 +277,11 @@ class Dispatcher:
         # inside a list that is yet to be removed, and would be removed with it.
         return [run for run in reversed(self.state.runs(partition, start, end)) if run[0].state == state]
 
-    def _finish(self, run: Sequence[Range], outcome: str) -> None:
-        self.outcomes[outcome] += sum(each.end - each.start for each in run)
+    def _finish(self, run: Sequence[Range], outcome: str) -> int:
+        count = sum(each.end - each.start for each in run)
+        self.outcomes[outcome] += count
         self._pass_keys_on(run)
+        return count
 
     def _pass_keys_on(self, run: Sequence[Range]) -> None:
         """Mark records as done, and unblock the next record with the same key as each of them.
@@ -292,7 +309,8 @@ class Dispatcher:
         if cursor is None:
             self.state.set_cursor(partition, Cursor(log_start))
             return 0
-        count = max(0, min(log_start, self._end_of(partition)) - cursor.offset)
+        is_live = partition != DEAD_LETTERS
+        count = max(0, log_start - cursor.offset) if is_live else self.letters.count(cursor.offset, log_start)
         if log_start > cursor.offset:
             self.state.set_cursor(partition, Cursor(log_start))
         if log_start > self._log_starts.get(partition, 0):
@@ -301,9 +319,13 @@ class Dispatcher:
         for run in self._runs_in_state(WAITING, partition, 0, log_start):
             count += sum(each.end - each.start for each in run)
             self._pass_keys_on(run)
-        self.outcomes["expired"] += count
-        self.state.header.expired += count
+        self._count_deleted(expired=count)
         return count
+
+    def _count_deleted(self, *, expired: int = 0, superseded: int = 0) -> None:
+        self.outcomes.update(expired=expired, superseded=superseded)
+        self.state.header.expired += expired
+        self.state.header.superseded += superseded
 
     def _expire_blocked(self, partition: int, log_start: int) -> int:
         before = self.blocked_count
@@ -314,7 +336,7 @@ class Dispatcher:
 
     def holders_from(self, partition: int, offset: int) -> list[str]:
         """Return the ids of the members that have leased records of the partition at or after `offset`."""
-        numbers = {each.state for each in self.state.between(partition, offset, _END)}
+        numbers = {each.state for each in self.state.between(partition, offset, END)}
         return [member_id for member_id, holder in self.state.holders.items() if holder.number in numbers]
 
     def truncate(self, partition: int, cursor: Cursor) -> None:
@@ -329,9 +351,11 @@ class Dispatcher:
         self._cut(partition, 0, cursor)
 
     def _cut(self, partition: int, offset: int, cursor: Cursor) -> None:
-        for run in reversed(self.state.runs(partition, offset, _END)):
-            self.state.remove(run)
-        self.state.set_cursor(partition, cursor)
+        self.state.cut(partition, offset, cursor)
+        if partition == DEAD_LETTERS:
+            self.letters = Letters(self.letters.name)
+        else:
+            self._unfound = self.state.header.blocked = None
         for (number, key), behind in list(self.blocked.items()):
             if number == partition:
                 self._unblock(partition, key, len(behind) // 2)
@@ -339,83 +363,71 @@ class Dispatcher:
         self._start_rebuild(partition)
 
     def _end_of(self, partition: int) -> int:
-        return self.state.header.redrive_offset if partition == DEAD_LETTERS else _END
+        return self.state.header.redrive_offset if partition == DEAD_LETTERS else END
 
     # --- leasing ---
 
-    def lease(self, capacities: Mapping[str, int], records: Records, now_ms: int) -> Turn:
-        """Lease records to the members: first waiting records that are due, and then newly read ones.
+    def lease(self, offers: Mapping[str, Offer], records: Records, now_ms: int) -> Turn:
+        """Lease records to the members that have made `offers`. The result's `grants` lists the new leases.
 
-        `capacities` has the most records that each member may hold. Members that hold the fewest are served
-        first. The result's `grants` lists the new leases.
+        Waiting records that are due and new ones each get half of a member's room, and what the others leave.
         """
-        by_load = sorted(() if self.state.header.is_paused else capacities, key=self.leased_to)
-        rooms = {each: room for each in by_load if (room := capacities[each] - self.leased_to(each)) > 0}
-        turn = Turn(rooms, self._limits, now_ms)
-        self._collect_due(turn)
-        for partition, is_suspect in list(self._due):
-            self._lease_due(turn, records, partition, is_suspect=is_suspect)
-        for partition in list(self._rebuilding):
-            self._rebuild(turn, records, partition)
+        turn = Turn(self._limits, now_ms)
+        self._workers.begin({each: offer for each, offer in offers.items() if offer.capacity}, now_ms)
+        turn.records_left -= self._due.collect(now_ms, turn.records_left // 2 + 1)
+        for lane in self._due.lanes(of_suspects=True):
+            self._lease_due(turn, records, lane, is_sharing=False)
+        for lane in self._due.lanes(of_suspects=False):
+            self._lease_due(turn, records, lane, is_sharing=True)
+        self._rebuild_all(turn, records)
+        self._scan_letters(turn, records)
         for partition in records.with_new_frames():
             if partition in self.state.cursors and partition not in self._rebuilding:
                 self._lease_new(turn, records, partition)
+        for lane in self._due.lanes(of_suspects=False):
+            self._lease_due(turn, records, lane, is_sharing=False)
         return turn
 
-    def _collect_due(self, turn: Turn) -> None:
-        """Find the waiting records whose delivery time has come, and mark them as ready to be leased.
+    def _is_open(self, turn: Turn) -> bool:
+        return bool(self._workers.open) and not turn.is_exhausted
 
-        This stops early when the current leasing pass (`turn`) reaches its work limit.
-        """
-        timers = self.state.timers
-        while timers and timers[0][0] <= turn.now_ms and turn.records_left > 0:
-            turn.records_left -= 1
-            time_ms, partition, start = heappop(timers)
-            each = self.state.at(partition, start)
-            if each is not None and (each.start, each.state, each.time_ms) == (start, WAITING, time_ms):
-                heappush(self._due.setdefault((partition, each.losses >= SUSPECT_LOSSES), []), start)
-
-    def _lease_due(self, turn: Turn, records: Records, partition: int, *, is_suspect: bool) -> None:
-        """Lease to members those waiting records of a partition whose delivery time has come.
-
-        `turn` limits how much is leased. `is_suspect` selects either the records that are suspected of
-        crashing workers or all others. Records go in offset order, so that their batches are fetched in
-        order.
-        """
-        starts = self._due[partition, is_suspect]
-        while starts and turn.is_open:
-            each = self.state.at(partition, starts[0])
-            if each is None or each.state != WAITING or (each.losses >= SUSPECT_LOSSES) != is_suspect:
-                heappop(starts)
-            elif each.time_ms > turn.now_ms:  # The entry is outdated, or the clock was set back.
-                heappop(starts)
-                heappush(self.state.timers, (each.time_ms, partition, each.start))
-            elif (frame := records.old_frame(partition, each.start)) and self._lease_again(turn, frame, each):
-                self._collect_due(turn)
+    def _lease_due(self, turn: Turn, records: Records, lane: Lane, *, is_sharing: bool) -> None:
+        """Lease a lane's records. While `is_sharing`, half of each member and of the turn is left over."""
+        workers, limits = self._workers, self._limits
+        while self._is_open(turn) and (each := self._due.first(lane, turn.now_ms)) is not None:
+            if is_sharing and (
+                2 * turn.records_left < limits.turn_records or 2 * turn.bytes_left < limits.turn_bytes
+            ):
+                return
+            worker = (
+                workers.for_suspect(each)
+                if lane.is_suspect
+                else workers.for_retry(each, is_sharing=is_sharing)
+            )
+            if worker is None and lane.needs is None and workers.for_retry(each, is_sharing=False) is None:
+                self._due.set_aside(lane, each)
+                turn.records_left -= 1
+            elif worker is not None and (frame := records.old_frame(lane.partition, each.start)) is not None:
+                room = 1 if lane.is_suspect else worker.retry_room if is_sharing else worker.room
+                self._due.served(lane)
+                self._lease_again(
+                    turn, worker, frame, each, min(room, workers.share_of(each.end - each.start))
+                )
+                turn.records_left -= self._due.collect(turn.now_ms, 1)
             else:
                 return
-        if self._due.pop((partition, is_suspect)):
-            self._due[partition, is_suspect] = starts  # Reinsert it, so that it is served last next time.
 
-    def _lease_again(self, turn: Turn, frame: Frame, each: Range) -> bool:
-        """Lease postponed or returned records to a member, starting at the beginning of the range `each`.
-
-        Returns False if no member may take them.
-        """
-        first, last = bisect_left(frame.offsets, each.start), bisect_left(frame.offsets, each.end)
-        present = frame.offsets[first] if first < last else min(each.end, frame.next_offset)
+    def _lease_again(self, turn: Turn, worker: Worker, frame: Frame, each: Range, count: int) -> None:
+        """Lease up to `count` records from the start of a waiting range, unless compaction removed them."""
+        offsets = frame.offsets
+        first, last = bisect_left(offsets, each.start), bisect_left(offsets, each.end)
+        present = offsets[first] if first < last else min(each.end, frame.next_offset)
         if present > each.start:
-            self.state.header.superseded += present - each.start
-            self._finish([each._replace(end=present)], "superseded")
+            self._count_deleted(superseded=present - each.start)
+            self._pass_keys_on([each._replace(end=present)])
             turn.records_left -= 1
-        elif each.losses < SUSPECT_LOSSES:
-            self._grant(turn, next(iter(turn.rooms)), frame, frame.offsets[first:last], each)
         else:
-            free = (member for member in turn.rooms if not self.state.suspects[self._holder(member).number])
-            if (member_id := next(free, None)) is None:
-                return False
-            self._grant(turn, member_id, frame, [each.start], each)
-        return True
+            self._grant(turn, worker, frame, offsets[first : min(last, first + count)], each)
 
     def _lease_new(self, turn: Turn, records: Records, partition: int) -> None:
         """Read a partition's new records into the queue.
@@ -423,32 +435,36 @@ class Dispatcher:
         Each record is leased to a member, delayed until it is due, or blocked behind an earlier record with
         the same key.
         """
-        limit = self._end_of(partition)
-        while turn.is_open and not self.is_at_limit:
-            offset = self.state.cursors[partition].offset
-            if offset >= limit or (frame := records.new_frame(partition, offset)) is None:
+        limit, is_live = self._end_of(partition), partition != DEAD_LETTERS
+        backlog = min(limit, records.end_offset(partition)) - self.state.cursors[partition].offset
+        share = self._workers.share_of(backlog)
+        while self._is_open(turn) and not self.is_at_limit:
+            start = self.state.cursors[partition].offset
+            if start >= limit or (frame := records.new_frame(partition, start)) is None:
                 return
-            offsets = frame.offsets
-            stop = bisect_left(offsets, limit)
-            index = self._admit(turn, partition, frame, bisect_left(offsets, offset), stop)
-            offset = offsets[index] if index < stop else min(frame.next_offset, limit)
-            self.state.set_cursor(partition, Cursor(offset, frame.leader_epoch))
+            offsets = frame.offsets if is_live else frame.letters_of(self.letters.name)
+            first, stop = bisect_left(offsets, start), bisect_left(offsets, limit)
+            index = self._admit(turn, partition, frame, offsets[:stop], first=first, share=share)
+            end = offsets[index] if index < stop else min(frame.next_offset, limit)
+            if is_live and frame.is_data and (missing := (end - start) - (index - first)):
+                self._count_deleted(superseded=missing)
+            self.state.set_cursor(partition, Cursor(end, frame.leader_epoch))
             turn.records_left -= 1
+            turn.bytes_left -= frame.decoded_bytes // 8  # It may have been decoded without a lease.
 
-    def _admit(self, turn: Turn, partition: int, frame: Frame, index: int, stop: int) -> int:
-        """Lease the batch's records from position `index` up to `stop`, or postpone those that must wait.
-
-        Returns the index of the first record that was not handled.
+    def _admit(
+        self, turn: Turn, partition: int, frame: Frame, offsets: Sequence[int], *, first: int, share: int
+    ) -> int:
+        """Lease the batch's records at `offsets` from position `first` on, `share` to a member at a time, or
+        postpone those that must wait. Returns the position of the first record that was not handled.
         """
-        if index == stop:
-            return index
-        offsets, is_live = frame.offsets, partition != DEAD_LETTERS
+        index, stop, is_live = first, len(offsets), partition != DEAD_LETTERS
         keys = frame.keys if self._orders_by_key and is_live else None
         may_wait = is_live and self._due_ms(frame.max_timestamp_ms) > turn.now_ms
-        while index < stop and turn.is_open:
+        while index < stop and self._is_open(turn):
             key = NO_KEY if keys is None else keys[index]
             due_ms = self._due_ms(frame.timestamps_ms[index]) if may_wait else 0
-            count = 1 if may_wait else min(stop - index, turn.records_left)
+            count = 1 if may_wait else min(stop - index, turn.records_left, share)
             if key and (partition, key) in self.state.heads:
                 count = 1
                 self._block(partition, key, offsets[index], due_ms)
@@ -462,25 +478,25 @@ class Dispatcher:
                 count = self._grant_heads(turn, partition, frame, index, count)
             else:
                 fresh = Range(partition, 0, 0, WAITING)
-                count = self._grant(
-                    turn, next(iter(turn.rooms)), frame, offsets[index : index + count], fresh
-                )
+                count = self._grant(turn, self._workers.next(), frame, offsets[index : index + count], fresh)
             index += count
             if self.state.range_count >= self._limits.ranges:
                 break
         return index
 
-    def _grant(self, turn: Turn, member_id: str, frame: Frame, offsets: Sequence[int], like: Range) -> int:
-        """Lease as many of the offsets as the member can take, and return how many were leased.
+    def _grant(self, turn: Turn, worker: Worker, frame: Frame, offsets: Sequence[int], like: Range) -> int:
+        """Lease as many of the offsets as the worker can take, and return how many were leased.
 
-        The new leases copy their delivery counts and key from the range `like`.
+        The new leases copy their counts and key from the range `like`, which is empty for new records.
         """
-        partition, _, _, _, failures, losses, _, key = like
-        offsets = offsets[: turn.rooms[member_id]]
-        number = self._holder(member_id).number
+        partition, _, _, _, failures, losses, _, key, history = like
+        offsets = offsets[: _room_for(worker, frame)]
         for start, end in consecutive(offsets):
-            self.state.put(Range(partition, start, end, number, failures, losses, turn.now_ms, key))
-        turn.grant(Grant(member_id, partition, frame, failures, losses), offsets)
+            self.state.put(
+                Range(partition, start, end, worker.number, failures, losses, turn.now_ms, key, history)
+            )
+        grant = Grant(worker.member_id, partition, frame, failures, losses, history.crashes)
+        self._note_grant(turn, worker, grant, offsets, is_new=not like.end)
         return len(offsets)
 
     def _grant_heads(self, turn: Turn, partition: int, frame: Frame, index: int, count: int) -> int:
@@ -489,15 +505,38 @@ class Dispatcher:
         The records all go to one member. This stops at the first record whose key has an earlier unfinished
         record, and returns how many were leased.
         """
-        member_id, state = next(iter(turn.rooms)), self.state
-        number, offsets, keys = self._holder(member_id).number, frame.offsets, frame.keys
-        stop = index + min(count, turn.rooms[member_id], self._limits.ranges - state.range_count)
+        worker, state = self._workers.next(), self.state
+        number, offsets, keys, now_ms = worker.number, frame.offsets, frame.keys, turn.now_ms
+        stop = index + min(count, _room_for(worker, frame), self._limits.ranges - state.range_count)
         end = index
         while end < stop and (partition, keys[end]) not in state.heads:
-            state.put(Range(partition, offsets[end], offsets[end] + 1, number, 0, 0, turn.now_ms, keys[end]))
+            state.put(
+                Range(partition, offsets[end], offsets[end] + 1, number, 0, 0, now_ms, keys[end], NO_HISTORY)
+            )
             end += 1
-        turn.grant(Grant(member_id, partition, frame, 0, 0), offsets[index:end])
+        self._note_grant(
+            turn, worker, Grant(worker.member_id, partition, frame, 0, 0, 0), offsets[index:end], is_new=True
+        )
         return end - index
+
+    def _note_grant(
+        self, turn: Turn, worker: Worker, grant: Grant, offsets: Sequence[int], *, is_new: bool
+    ) -> None:
+        size_bytes = len(offsets) * grant.frame.record_bytes
+        turn.grants.setdefault(grant, []).extend(offsets)
+        turn.records_left -= len(offsets)
+        turn.bytes_left -= size_bytes
+        self._workers.charge(worker, len(offsets), size_bytes, is_new=is_new)
+
+    def _scan_letters(self, turn: Turn, records: Records) -> None:
+        if (cursor := self.state.cursors.get(DEAD_LETTERS)) is None:
+            return
+        self.letters.forget_before(cursor.offset)
+        while self.letters.scanned < records.end_offset(DEAD_LETTERS) and not turn.is_exhausted:
+            if (frame := records.old_frame(DEAD_LETTERS, self.letters.scanned)) is None:
+                return
+            self.letters.scan(frame)
+            turn.reread(frame)
 
     def _due_ms(self, timestamp_ms: int) -> int:
         """Return when a record with this timestamp may first be leased."""
@@ -517,6 +556,7 @@ class Dispatcher:
     def _block(self, partition: int, key: int, offset: int, due_ms: int) -> None:
         self.blocked.setdefault((partition, key), array("q")).extend((offset, due_ms))
         self.blocked_count += 1
+        self._store_blocked_count()
 
     def _unblock(self, partition: int, key: int, count: int) -> None:
         """Remove the oldest `count` records from the waiting list of one record key, given by its hash."""
@@ -525,11 +565,25 @@ class Dispatcher:
         self.blocked_count -= count
         if not behind:
             del self.blocked[partition, key]
+        self._store_blocked_count()
+
+    def _store_blocked_count(self) -> None:
+        if self._unfound is not None:
+            self.state.header.blocked = self.blocked_count + self._unfound
 
     def _start_rebuild(self, partition: int) -> None:
         self._rebuilding.pop(partition, None)
         if self._orders_by_key and partition != DEAD_LETTERS and (first := self.state.first(partition)):
             self._rebuilding[partition] = first.end
+
+    def _rebuild_all(self, turn: Turn, records: Records) -> None:
+        for partition in list(self._rebuilding):
+            self._rebuild(turn, records, partition)
+        if self._orders_by_key and not self._rebuilding and self._unfound != 0:
+            missing, self._unfound = self._unfound or 0, 0
+            expired = min(missing, self._deleted_unread)
+            self._count_deleted(expired=expired, superseded=missing - expired)
+            self._store_blocked_count()
 
     def _rebuild(self, turn: Turn, records: Records, partition: int) -> None:
         """Reread a partition to find the records that must wait for an earlier record with the same key.
@@ -537,15 +591,24 @@ class Dispatcher:
         This is needed after a failover, because those records are tracked only in memory.
         """
         cursor, heads = self.state.cursors[partition].offset, self.state.heads
-        while (start := max(self._rebuilding[partition], self._log_starts.get(partition, 0))) < cursor:
+        if (deleted := self._log_starts.get(partition, 0) - self._rebuilding[partition]) > 0:
+            self._deleted_unread += deleted
+            self._rebuilding[partition] += deleted
+        while (start := self._rebuilding[partition]) < cursor and self._unfound != 0:
             if turn.is_exhausted or (frame := records.old_frame(partition, start)) is None:
                 return
-            for index in range(bisect_left(frame.offsets, start), bisect_left(frame.offsets, cursor)):
-                offset, key = frame.offsets[index], frame.keys[index]
-                if offset > heads.get((partition, key), _END):
-                    self._block(partition, key, offset, self._due_ms(frame.timestamps_ms[index]))
+            offsets, keys, timestamps_ms = frame.offsets, frame.keys, frame.timestamps_ms
+            for index in range(bisect_left(offsets, start), bisect_left(offsets, cursor)):
+                if offsets[index] > heads.get((partition, keys[index]), END):
+                    self._unfound = self._unfound and self._unfound - 1
+                    self._block(partition, keys[index], offsets[index], self._due_ms(timestamps_ms[index]))
             self._rebuilding[partition] = frame.next_offset
-            turn.records_left -= 1 + len(frame.offsets) // 4  # Rereading costs less than leasing.
+            turn.reread(frame)
         del self._rebuilding[partition]
         for run in self._runs_in_state(PARKED, partition, 0, cursor):
             self._pass_keys_on(run)
+
+
+def _room_for(worker: Worker, frame: Frame) -> int:
+    """Return how many of the batch's records the worker can take. The last may exceed its room in bytes."""
+    return min(worker.room, -(-worker.room_bytes // frame.record_bytes))

@@ -14,9 +14,11 @@ from functools import cached_property
 from crc32c import crc32c
 
 from streamkeep_broker.groups.queues.state import NO_KEY
-from streamkeep_common.errors import BatchTooLargeError
-from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.errors import BatchTooLargeError, InvalidBatchError
+from streamkeep_common.limits import KIB, MAX_RECORDS_BYTES, MIB
+from streamkeep_common.queues import is_letter_of
 from streamkeep_common.records import (
+    CONTROL,
     FRAME_HEADER_BYTES,
     LOG_APPEND_TIME,
     Codec,
@@ -25,25 +27,70 @@ from streamkeep_common.records import (
     codec_of,
     decode_batch,
 )
+from streamkeep_common.records.codecs import decompress
 from streamkeep_common.records.compacted import Stamp, compacted_frame
 from streamkeep_proto.v1.records_pb2 import LogSegment, RecordBatch
 
 CACHE_BYTES = 64 * MIB
+"""The memory for the batches of all queues of a broker: half as they are stored, and half decoded."""
 SMALL_FRAME_BYTES = 2 * KIB
-"""A batch up to this size is cheaper to send whole than to reduce to the leased records."""
+"""A batch that decodes to at most this size is cheaper to send whole than to reduce to the leased records."""
 _FRAME_OVERHEAD_BYTES = 700
 """An estimate of the memory that Python's objects take for each batch."""
-_RECORD_OVERHEAD_BYTES = 150
-"""An estimate of the memory that Python's objects take for each decoded record."""
+_RECORD_OVERHEAD_BYTES = 200
+"""An estimate of the memory that Python's objects take for each decoded record or header."""
+
+
+class _Decoded:
+    """The records of one batch."""
+
+    def __init__(self, columns: RecordColumns, size_bytes: int) -> None:
+        self.columns = columns
+        object_count = len(columns) + sum(map(len, columns.headers.values()))
+        self.memory_bytes = _FRAME_OVERHEAD_BYTES + size_bytes + object_count * _RECORD_OVERHEAD_BYTES
+
+    @cached_property
+    def keys(self) -> Sequence[int]:
+        keys = self.columns.keys or [None] * len(self.columns)
+        return [NO_KEY if key is None else crc32c(key) + 1 for key in keys]
+
+
+class DecodedFrames:
+    """Keeps the records of the batches that were used last, within a limit that only a lone batch exceeds."""
+
+    def __init__(self, limit_bytes: int) -> None:
+        self.size_bytes = 0
+        self._limit_bytes = limit_bytes
+        self._entries: OrderedDict[Frame, _Decoded] = OrderedDict()
+
+    def get(self, frame: Frame) -> _Decoded:
+        if (decoded := self._entries.get(frame)) is not None:
+            self._entries.move_to_end(frame)
+            return decoded
+        self._make_room(frame.decoded_bytes)
+        decoded = _Decoded(frame.decode(), frame.decoded_bytes + frame.size_bytes)
+        self._make_room(decoded.memory_bytes)
+        self._entries[frame] = decoded
+        self.size_bytes += decoded.memory_bytes
+        return decoded
+
+    def forget(self, frame: Frame) -> None:
+        if (decoded := self._entries.pop(frame, None)) is not None:
+            self.size_bytes -= decoded.memory_bytes
+
+    def _make_room(self, size_bytes: int) -> None:
+        while self._entries and self.size_bytes + size_bytes > self._limit_bytes:
+            self.forget(next(iter(self._entries)))
 
 
 class Frame:
-    """A record batch that a queue has fetched and verified. Its records are decoded only when needed.
+    """A record batch that a queue has fetched and verified.
 
-    Pass `is_hidden` for a batch of an aborted transaction, so that its records are not delivered.
+    Its records are decoded when needed, and kept only in `decoded`. Pass `is_hidden` for a batch of an
+    aborted transaction, so that its records are not delivered.
     """
 
-    def __init__(self, batch: RecordBatch, *, is_hidden: bool = False) -> None:
+    def __init__(self, batch: RecordBatch, decoded: DecodedFrames, *, is_hidden: bool = False) -> None:
         self.base_offset = batch.base_offset
         self.next_offset = batch.base_offset + batch.last_offset_delta + 1
         self.leader_epoch = batch.leader_epoch
@@ -51,40 +98,61 @@ class Frame:
         self.max_timestamp_ms = batch.append_time_ms if has_append_time else batch.max_timestamp_ms
         self.size_bytes = FRAME_HEADER_BYTES + len(batch.records)
         self.memory_bytes = _FRAME_OVERHEAD_BYTES + self.size_bytes
+        self.is_data = not (is_hidden or batch.attributes & CONTROL)
+        """Whether its offsets stand for jobs, even if compaction has removed them."""
         self._count = 0 if is_hidden else batch.record_count
         self._codec = codec_of(batch.attributes)
         self._data = batch_to_frame(batch) if self._count else b""  # Keeping `batch` would pin its response.
+        self._decoded = decoded
 
-    @cached_property
+    @property
     def offsets(self) -> Sequence[int]:
         """The offsets of the records. Compaction may have left gaps."""
         if self._count == self.next_offset - self.base_offset:
             return range(self.base_offset, self.next_offset)
         return self._columns.offsets if self._count else ()
 
-    @cached_property
+    @property
     def keys(self) -> Sequence[int]:
         """A hash of each record's key, which stands for that key in the queue's state."""
-        keys = self._columns.keys or [None] * self._count
-        return [NO_KEY if key is None else crc32c(key) + 1 for key in keys]
+        return self._decoded.get(self).keys if self._count else ()
 
     @property
     def timestamps_ms(self) -> Sequence[int]:
-        return self._columns.timestamps_ms
+        return self._columns.timestamps_ms if self._count else ()
+
+    def letters_of(self, queue: str) -> Sequence[int]:
+        """Return the offsets of the records that are dead letters of this queue."""
+        headers = self._columns.headers if self._count else {}
+        return [at for index, at in enumerate(self.offsets) if is_letter_of(queue, headers.get(index, ()))]
 
     @cached_property
+    def decoded_bytes(self) -> int:
+        """The size of the batch without compression."""
+        if self._codec is not Codec.NONE and self._count:
+            with suppress(InvalidBatchError):  # Whoever decodes the records reports this.
+                payload = self._data[FRAME_HEADER_BYTES:]
+                return FRAME_HEADER_BYTES + len(decompress(self._codec, payload, max_bytes=MAX_RECORDS_BYTES))
+        return self.size_bytes
+
+    @property
+    def record_bytes(self) -> int:
+        """The average decoded size of a record."""
+        return -(-self.decoded_bytes // self._count)
+
+    def decode(self) -> RecordColumns:
+        return decode_batch(LogSegment.FromString(self._data).batches[0], check=False, null_headers=True)
+
+    @property
     def _columns(self) -> RecordColumns:
-        columns = decode_batch(LogSegment.FromString(self._data).batches[0], check=False, null_headers=True)
-        self.memory_bytes += self._count * _RECORD_OVERHEAD_BYTES
-        self.memory_bytes += sum(map(len, filter(None, (*columns.values, *(columns.keys or ())))))
-        return columns
+        return self._decoded.get(self).columns
 
     def with_only(self, offsets: Sequence[int]) -> bytes:
         """Return a serialized batch that contains the records at these ascending offsets.
 
         It may contain other records too, because a small batch is returned whole.
         """
-        if len(offsets) < self._count and self.size_bytes > SMALL_FRAME_BYTES:
+        if len(offsets) < self._count and self.decoded_bytes > SMALL_FRAME_BYTES:
             with suppress(BatchTooLargeError):  # Some records may compress worse than all of them did.
                 return self._slice(offsets)
         return self._data
@@ -115,24 +183,29 @@ class FrameCache:
     """Limits the memory of all batches that a broker's queues cache, evicting the least recently used."""
 
     def __init__(self, limit_bytes: int = CACHE_BYTES) -> None:
-        self._limit_bytes = limit_bytes
-        self._size_bytes = 0
-        self._entries: OrderedDict[Frame, tuple[CachedFrames, int]] = OrderedDict()
+        self.decoded = DecodedFrames(limit_bytes // 2)
+        self.size_bytes = 0
+        """The memory of the batches as they are stored."""
+        self.unsent_bytes = 0
+        """The size of the leases that wait for their members to read them."""
+        self._limit_bytes = limit_bytes // 2
+        self._owners: OrderedDict[Frame, CachedFrames] = OrderedDict()
 
     def use(self, owner: CachedFrames, frame: Frame) -> None:
-        """Mark the frame as the most recently used, and account for its current size."""
-        self.forget(frame)
-        self._entries[frame] = owner, frame.memory_bytes
-        self._size_bytes += frame.memory_bytes
+        """Mark the frame as the most recently used."""
+        if self._owners.pop(frame, None) is None:
+            self.size_bytes += frame.memory_bytes
+        self._owners[frame] = owner
 
     def forget(self, frame: Frame) -> None:
-        if (entry := self._entries.pop(frame, None)) is not None:
-            self._size_bytes -= entry[1]
+        self.decoded.forget(frame)
+        if self._owners.pop(frame, None) is not None:
+            self.size_bytes -= frame.memory_bytes
 
     def trim(self) -> None:
         """Evict frames until the cache is within its limit."""
-        while self._size_bytes > self._limit_bytes:
-            frame, (owner, _) = next(iter(self._entries.items()))
+        while self.size_bytes > self._limit_bytes:
+            frame, owner = next(iter(self._owners.items()))
             owner.remove(frame)
 
 

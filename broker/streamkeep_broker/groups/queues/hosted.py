@@ -10,26 +10,27 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Protocol
 
 from streamkeep_broker.groups.group import Group
-from streamkeep_broker.groups.presence import MemberStream, Presence
+from streamkeep_broker.groups.presence import Presence
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher, Turn
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.journal import Journal
+from streamkeep_broker.groups.queues.links import Link, QueueStream, Quota
+from streamkeep_broker.groups.queues.portable import export_state, import_state
 from streamkeep_broker.groups.queues.reader import UNKNOWN, TopicReader
 from streamkeep_broker.groups.queues.state import Cursor
+from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_broker.groups.records import offset_change, queue_slot_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, UnknownTopicError
-from streamkeep_common.image import ClusterImage
+from streamkeep_common.image import ClusterImage, TopicImage
+from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES, MIB, TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.queues import (
     DEAD_LETTERS,
-    MAX_DELAY_MS,
-    MAX_HELD,
     OffsetRange,
     check_ranges,
     consecutive,
@@ -40,26 +41,13 @@ from streamkeep_common.queues import (
 from streamkeep_common.tasks import AutoResetEvent, BackgroundTasks
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord, QueueSlot
 from streamkeep_proto.v1.groups_pb2 import DISCONNECTED, LeaveGroup, MemberResponse
-from streamkeep_proto.v1.queues_pb2 import QueueRequest, Settlement
+from streamkeep_proto.v1.queues_pb2 import QueueChange, QueueRequest, Settlement
 
 COMMIT_INTERVAL_S = 1.0
 WRITE_RETRY_S = 0.1
 RESPONSE_BYTES = 4 * MIB
-MAX_UNAPPLIED = 4 * MAX_HELD
-"""The most records per member whose acknowledgement, retry or release the queue has yet to process.
-
-A member that follows the protocol stays well below this limit.
-"""
 
 _logger = logging.getLogger(__name__)
-
-
-class Quota(Protocol):
-    """Limits the rate, in bytes, at which a queue delivers records to one member."""
-
-    def delay_s(self) -> float: ...
-
-    def charge_bytes(self, size_bytes: int) -> None: ...
 
 
 class Membership(Protocol):
@@ -71,41 +59,8 @@ class Membership(Protocol):
     def leave(self, group_name: str, member_id: str, request: LeaveGroup) -> None: ...
 
 
-class Link:
-    """A queue member's current connection, and the requests on it that have not been applied yet."""
-
-    # `held` lists the records that the member claimed when it connected. The broker takes back any other
-    # records that were leased to the member, and then sets `held` to None.
-
-    def __init__(self, stream: MemberStream, quota: Quota, held: list[OffsetRange]) -> None:
-        self.stream = stream
-        self.quota = quota
-        self.held: list[OffsetRange] | None = held
-        self.capacity = 0
-        self.settlements: deque[tuple[Settlement, int]] = deque()
-        """The member's reported outcomes that have not been applied yet, each with its number of offsets."""
-        self.unapplied = 0
-
-    def receive(self, request: QueueRequest) -> None:
-        """Queue a member's request for processing.
-
-        Raises InvalidRequestError if it is malformed or exceeds a limit.
-        """
-        if request.capacity > MAX_HELD:
-            raise InvalidRequestError(f"a member of a queue can hold at most {MAX_HELD} records")
-        self.capacity = request.capacity
-        for each in request.settlements:
-            count = 1 + sum(map(check_ranges, (each.acknowledged, each.dead, each.released, each.retried)))
-            delays_ms = each.delays_ms
-            if len(delays_ms) != len(each.retried.starts) or max(delays_ms, default=0) > MAX_DELAY_MS:
-                raise InvalidRequestError(f"each retried range needs a delay of at most {MAX_DELAY_MS} ms")
-            if self.unapplied + count > MAX_UNAPPLIED:
-                raise InvalidRequestError(
-                    "the member has acknowledged, retried or released more records than one member can have "
-                    "in progress"
-                )
-            self.settlements.append((each, count))
-            self.unapplied += count
+Outgoing = tuple[Link, MemberResponse, int]
+"""A response for a member, with the size of the batches in it."""
 
 
 class HostedQueue:
@@ -130,7 +85,7 @@ class HostedQueue:
         self.links: dict[str, Link] = {}
         self._journal = journal
         self.state = journal.state
-        self.dispatcher = Dispatcher(self.definition, self.state)
+        self.dispatcher = Dispatcher(self.definition, self.state, name=group.name)
         self._tasks = BackgroundTasks(f"queue {group.name}", environment.on_failure)
         self.reader = TopicReader(self, environment, cache, self._tasks)
         self._store = store
@@ -140,6 +95,17 @@ class HostedQueue:
         self._woken = AutoResetEvent()
         self._commit_due_s = 0.0
         self._was_at_limit = False
+        self._finished_count = 0
+        self._exported: tuple[object, tuple[QueueChange, bool]] | None = None
+
+    @property
+    def topic(self) -> TopicImage | None:
+        return self._environment.topics.image.topics.get(self.state.header.topic_id)
+
+    @property
+    def is_extended(self) -> bool:
+        """Whether the cluster's feature level allows storing totals, and the history of each record."""
+        return self._environment.topics.image.feature_level >= RECOVERY_FEATURE_LEVEL
 
     def start(self) -> None:
         self._tasks.spawn(self._run)
@@ -159,14 +125,58 @@ class HostedQueue:
         If that raises StreamkeepError, they are appended later.
         """
         self.wake()
-        self._journal.write(self._append)
+        self._write()
+
+    def _write(self) -> None:
+        finished_count = self.dispatcher.outcomes["acknowledged"] + self.dispatcher.outcomes["dead"]
+        if finished_count != self._finished_count:
+            self._finished_count = finished_count
+            self.state.header.worked_in_mirror = self._mirror_mark or self.state.header.worked_in_mirror
+        self._journal.write(self._append, is_extended=self.is_extended)
 
     def _append(self, slot: int, value: QueueSlot) -> None:
         self._store.write([queue_slot_change(self.group.name, slot, value)])
 
+    # --- moving to another cluster ---
+
+    @property
+    def _mirror_mark(self) -> int:
+        topic = self.topic
+        return topic.mirror.generation + 1 if topic and topic.mirror and topic.is_mirror else 0
+
+    @property
+    def has_worked_in_mirror(self) -> bool:
+        """Whether workers have finished jobs in this cluster since the topic last became a mirror."""
+        return self.state.header.worked_in_mirror == self._mirror_mark != 0
+
+    def portable_state(self, max_bytes: int) -> tuple[QueueChange, bool]:
+        """Return the state for another cluster, and whether it is whole; see `export_state`.
+
+        The result is shared between calls, so do not modify it.
+        """
+        if self.state.has_change:
+            return export_state(self.state, max_bytes)
+        key = self._journal.version, max_bytes
+        if self._exported is None or self._exported[0] != key:
+            self._exported = key, export_state(self.state, max_bytes)
+        return self._exported[1]
+
+    def restore(self, change: QueueChange, topic_id: bytes, dead_letters_id: bytes) -> None:
+        """Replace the state, and the group's offsets, with what `portable_state` returned elsewhere."""
+        import_state(self.state, change, topic_id, dead_letters_id)
+        outcomes = self.dispatcher.outcomes
+        self.dispatcher = Dispatcher(self.definition, self.state, name=self.group.name)
+        self.dispatcher.outcomes = outcomes
+        self.follow_topics()
+        for partition in self.reader.sources:
+            self.reader.restart(partition)
+        self._journal.start_over()
+        self.flush()
+        self._commit_offsets()
+
     # --- members ---
 
-    def receive(self, member_id: str, stream: MemberStream, quota: Quota, request: QueueRequest) -> None:
+    def receive(self, member_id: str, stream: QueueStream, quota: Quota, request: QueueRequest) -> None:
         link = self.links.get(member_id)
         if link is None or link.stream is not stream:
             if not request.HasField("held"):
@@ -175,7 +185,9 @@ class HostedQueue:
                     " is still processing"
                 )
             check_ranges(request.held)
-            link = self.links[member_id] = Link(stream, quota, unpack_ranges(request.held))
+            link = self.links[member_id] = Link(
+                stream, quota, unpack_ranges(request.held), self._cache, self.wake
+            )
         link.receive(request)
         if not self.reader.reads_ahead:
             self.follow_topics()
@@ -204,8 +216,8 @@ class HostedQueue:
             responses, wait_s = self._turn()
             if responses or self.state.has_change:
                 await self._store_change()
-                for stream, response in responses:
-                    stream.send(response)
+                for link, response, size_bytes in responses:
+                    link.send(response, size_bytes)
             await self._woken.wait(wait_s)
 
     async def _store_change(self) -> None:
@@ -213,7 +225,7 @@ class HostedQueue:
         # The wait also ends if this broker stops coordinating the queue.
         while self.state.has_change:
             try:
-                self._journal.write(self._append)
+                self._write()
             except StreamkeepError as error:
                 _logger.debug("could not write to queue %s, will retry: %s", self.group.name, error)
                 await self._environment.clock.sleep(WRITE_RETRY_S)
@@ -221,7 +233,7 @@ class HostedQueue:
         self._store.when_stored(stored.set)
         await stored.wait()
 
-    def _turn(self) -> tuple[list[tuple[MemberStream, MemberResponse]], float | None]:
+    def _turn(self) -> tuple[list[Outgoing], float | None]:
         """Apply the outcomes that members have reported, and then lease more records to them.
 
         Returns the responses to send, and the seconds until the next call is due, or None if none is due.
@@ -230,14 +242,17 @@ class HostedQueue:
         answers = {
             member_id: link for member_id, link in self.links.items() if self._settle(member_id, link, now_ms)
         }
-        responses = [(link.stream, self._answer(member_id)) for member_id, link in answers.items()]
-        self._forget_departed()
+        responses = [(link, self._answer(member_id), 0) for member_id, link in answers.items()]
+        self._forget_departed(now_ms)
         ready = {
             each: link for each, link in self.links.items() if link.held is None and self.is_connected(each)
         }
         delays_s = {each: delay_s for each, link in ready.items() if (delay_s := link.quota.delay_s())}
-        capacities = {each: link.capacity for each, link in ready.items() if each not in delays_s}
-        turn = self.dispatcher.lease(capacities, self.reader, now_ms)
+        # Members that have not found this host yet are expected to want records.
+        offers = dict.fromkeys(self.state.holders, Offer(capacity=1, room_bytes=0))
+        for each, link in self.links.items():
+            offers[each] = link.offer(is_ready=each in ready and each not in delays_s)
+        turn = self.dispatcher.lease(offers, self.reader, now_ms)
         responses += self._leases(turn)
         self._cache.trim()
         waits_s = list(delays_s.values())
@@ -272,7 +287,7 @@ class HostedQueue:
         response.queue.settled = self.state.holders[member_id].settled
         return response
 
-    def _forget_departed(self) -> None:
+    def _forget_departed(self, now_ms: int) -> None:
         """Make the records that are leased to removed members available for delivery again.
 
         A member is skipped while an open transaction may still acknowledge some of its records.
@@ -280,24 +295,32 @@ class HostedQueue:
         members = self.group.members
         self.links = {member_id: link for member_id, link in self.links.items() if member_id in members}
         self.dispatcher.remove(
-            [each for each in self.state.holders if each not in members and not self.staged(each)]
+            [each for each in self.state.holders if each not in members and not self.staged(each)], now_ms
         )
 
-    def _leases(self, turn: Turn) -> Iterator[tuple[MemberStream, MemberResponse]]:
+    def _leases(self, turn: Turn) -> Iterator[Outgoing]:
         pending: dict[str, tuple[MemberResponse, int]] = {}
-        for (member_id, partition, frame, failures, losses), offsets in turn.grants.items():
+        for (member_id, partition, frame, failures, losses, crashes), offsets in turn.grants.items():
             offsets.sort()
             link, data = self.links[member_id], frame.with_only(offsets)
+            decoded_bytes = len(offsets) * frame.record_bytes
             link.quota.charge_bytes(len(data))
+            link.leased_bytes += decoded_bytes
             response, size_bytes = pending.pop(member_id) if member_id in pending else (MemberResponse(), 0)
-            ranges = pack_ranges((partition, start, end) for start, end in consecutive(offsets))
-            response.queue.leases.add(ranges=ranges, failures=failures, losses=losses, frame=data)
+            response.queue.leases.add(
+                ranges=pack_ranges((partition, start, end) for start, end in consecutive(offsets)),
+                failures=failures,
+                losses=losses,
+                crashes=crashes,
+                frame=data,
+                decoded_bytes=decoded_bytes,
+            )
             if size_bytes + len(data) >= RESPONSE_BYTES:
-                yield link.stream, response
+                yield link, response, size_bytes + len(data)
             else:
                 pending[member_id] = response, size_bytes + len(data)
-        for member_id, (response, _) in pending.items():
-            yield self.links[member_id].stream, response
+        for member_id, (response, size_bytes) in pending.items():
+            yield self.links[member_id], response, size_bytes
 
     # --- maintenance ---
 

@@ -14,6 +14,7 @@ from streamkeep_broker.groups.pending_offsets import is_committing
 from streamkeep_broker.groups.queues.frames import FrameCache
 from streamkeep_broker.groups.queues.hosted import HostedQueue, Membership, is_deleted
 from streamkeep_broker.groups.queues.journal import Journal
+from streamkeep_broker.groups.queues.portable import check_state
 from streamkeep_broker.groups.queues.state import Cursor
 from streamkeep_broker.groups.records import Change, group_change, queue_change, queue_slot_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
@@ -29,6 +30,8 @@ from streamkeep_common.errors import (
     UnsupportedFeatureError,
 )
 from streamkeep_common.image import QUEUES_FEATURE_LEVEL, TopicImage
+from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
+from streamkeep_common.mirroring import check_mirror_version
 from streamkeep_common.queues import (
     DEAD_LETTERS,
     PROTOCOL_TYPE,
@@ -40,7 +43,7 @@ from streamkeep_common.queues import (
 )
 from streamkeep_proto.v1.group_records_pb2 import GroupRecord
 from streamkeep_proto.v1.groups_pb2 import JoinGroup
-from streamkeep_proto.v1.queues_pb2 import DeadLetterEnd, JoinQueue
+from streamkeep_proto.v1.queues_pb2 import DeadLetterEnd, JoinQueue, RestoreQueue
 from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest, WriteMarkersRequest
 
 
@@ -140,6 +143,22 @@ class Queues:
 
         Raises InconsistentGroupProtocolError if it exists with a different definition.
         """
+        topic = self._check_creation(name, expected)
+        if name in self._hosted:
+            return
+        if len(start_offsets) > len(topic.partitions) or min(start_offsets, default=0) < 0:
+            raise InvalidGroupRequestError(
+                f"the start offsets are not valid for topic {topic.name}: give at most one for each "
+                f"of its {len(topic.partitions)} partitions, and none that is negative"
+            )
+        if expected.earlier_letters.offset < 0:
+            raise InvalidGroupRequestError("the end of the earlier dead letters must not be negative")
+        if expected.earlier_letters.offset:
+            self._topic(expected.earlier_letters.topic_id, expected.definition.dead_letters)
+        self._store.write(_creation(name, expected, start_offsets))
+
+    def _check_creation(self, name: str, expected: JoinQueue) -> TopicImage:
+        """Raise unless the queue exists with this definition or can be created. Returns its topic."""
         if (level := self._environment.topics.image.feature_level) < QUEUES_FEATURE_LEVEL:
             raise UnsupportedFeatureError(
                 f"work queues need feature level {QUEUES_FEATURE_LEVEL}, but the cluster is at level {level}"
@@ -160,12 +179,32 @@ class Queues:
                     f"{name} is a consumer group with committed offsets, so it cannot become a queue; choose "
                     "another name or delete the group"
                 )
-            if len(start_offsets) > len(topic.partitions) or min(start_offsets, default=0) < 0:
-                raise InvalidGroupRequestError(
-                    f"the start offsets are not valid for topic {topic.name}: give at most one for each "
-                    f"of its {len(topic.partitions)} partitions, and none that is negative"
-                )
-            self._store.write(_creation(name, expected, start_offsets))
+        return topic
+
+    def replace(self, name: str, request: RestoreQueue) -> bool:
+        """Give a queue the state that it has in another cluster, and create it if necessary.
+
+        Returns False, and changes nothing, if that would undo work that was done in this cluster.
+        """
+        if (level := self._environment.topics.image.feature_level) < RECOVERY_FEATURE_LEVEL:
+            raise UnsupportedFeatureError(
+                f"restoring a queue needs feature level {RECOVERY_FEATURE_LEVEL}, not {level}"
+            )
+        topic, definition = self._check_creation(name, request.queue), request.queue.definition
+        if request.mirror_version:
+            check_mirror_version(topic.name, topic.mirror_version, request.mirror_version)
+        if request.dead_letters_id:
+            self._topic(request.dead_letters_id, definition.dead_letters)
+        check_state(request.state, len(topic.partitions), orders_by_key=definition.orders_by_key)
+        if (queue := self._hosted.get(name)) is not None:
+            if queue.group.members or queue.state.holders:
+                raise GroupNotEmptyError(f"queue {name} has workers, so its state cannot be replaced")
+            if queue.has_worked_in_mirror:
+                return False
+        if not request.validate_only:
+            self.create(name, request.queue)
+            self.find(name).restore(request.state, topic.topic_id, request.dead_letters_id)
+        return True
 
     def _topic(self, topic_id: bytes, name: str) -> TopicImage:
         image = self._environment.topics.image
@@ -193,16 +232,19 @@ class Queues:
         queue = self.find(name)
         self._topic(end.topic_id, queue.definition.dead_letters)
         state, cursor = queue.state, queue.state.cursors.get(DEAD_LETTERS)
-        if cursor is None:
+        letters = queue.dispatcher.letters
+        if cursor is None or letters.scanned < end.offset:
             raise GroupLoadingError(f"queue {name} has not read its dead-letter topic yet")
-        count = max(0, end.offset - max(state.header.redrive_offset, cursor.offset))
-        if count and discards:
-            if cursor.offset < state.header.redrive_offset:
+        first = max(state.header.redrive_offset, cursor.offset)
+        count = letters.count(first, end.offset)
+        if end.offset > first and discards:
+            if letters.count(cursor.offset, state.header.redrive_offset):
                 raise GroupNotEmptyError(
                     f"queue {name} has not delivered all the dead letters of an earlier redrive",
                     advice="Let the workers take them, and then discard the remaining dead letters.",
                 )
             state.set_cursor(DEAD_LETTERS, Cursor(end.offset))
+            state.header.discarded += count
             queue.reader.restart(DEAD_LETTERS)
         state.header.redrive_offset = max(state.header.redrive_offset, end.offset)
         queue.flush()
@@ -269,5 +311,9 @@ def _creation(name: str, expected: JoinQueue, start_offsets: Sequence[int]) -> l
     journal.state.header.topic_id = expected.topic_id
     for partition, offset in enumerate(start_offsets):
         journal.state.set_cursor(partition, Cursor(offset))
+    if end := expected.earlier_letters.offset:
+        journal.state.header.dead_letters_id = expected.earlier_letters.topic_id
+        journal.state.header.redrive_offset = end
+        journal.state.set_cursor(DEAD_LETTERS, Cursor(end))
     journal.write(lambda slot, value: changes.append(queue_slot_change(name, slot, value)))
     return [*changes, queue_change(name, expected.definition)]

@@ -1,7 +1,8 @@
 """Fetches the committed records of a work queue's partitions from their leaders, over ordinary Fetch streams.
 
 Each partition has a fetch subscription that prefetches from the queue's read position. A second, short-lived
-subscription fetches older records that must be delivered again and are no longer cached.
+subscription fetches records that are needed and no longer cached. All batches are kept in the broker's
+`FrameCache`, which bounds their memory however many queues and partitions there are.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from streamkeep_broker.groups.queues.frames import CachedFrames, Frame, FrameCache
+from streamkeep_broker.groups.queues.frames import CachedFrames, DecodedFrames, Frame, FrameCache
 from streamkeep_broker.groups.queues.state import Cursor
 from streamkeep_broker.groups.store import GroupEnvironment
 from streamkeep_common import methods
@@ -48,6 +49,8 @@ READ_AHEAD_BYTES = 2 * MIB
 """How many bytes a queue prefetches in total. Each partition gets at least MIN_READ_AHEAD_BYTES."""
 MIN_READ_AHEAD_BYTES = 32 * KIB
 REFETCH_BYTES = 512 * KIB
+MAX_REFETCHES = 8
+"""How many partitions of a queue fetch uncached batches at once, so that these do not evict each other."""
 RETRY_S = 0.05
 SILENCE_S = 3.0
 """A leader sends a heartbeat twice a second, so a stream that is silent for this long is broken."""
@@ -83,10 +86,12 @@ class Source:
         self.partition = partition
         self.topic_id = topic_id
         self.number = max(partition, 0)
-        self.log_start_offset = self.end_offset = UNKNOWN
+        self.log_start_offset = self.high_watermark = self.end_offset = UNKNOWN
+        """`end_offset` is the last stable offset."""
         self.problem = ""
         self.cached = CachedFrames(cache)
-        self.ahead: deque[Frame] = deque()
+        self.ahead: deque[tuple[int, int]] = deque()
+        """The end offset and the size of each prefetched batch that the queue has not passed yet."""
         self.ahead_bytes = self.credit_bytes = 0
         self.fetch_from = Cursor(0)
         self.subscription: _Subscription | None = None
@@ -166,6 +171,7 @@ class TopicReader:
         self._tasks = tasks
         self._links: dict[int, _Link] = {}
         self._with_new_frames: dict[int, None] = {}
+        self._refetching: set[Source] = set()
         self._is_retrying = False
 
     # --- Records ---
@@ -178,26 +184,28 @@ class TopicReader:
 
     def new_frame(self, partition: int, offset: int) -> Frame | None:
         source = self.sources[partition]
-        while source.ahead and source.ahead[0].next_offset <= offset:
-            passed = source.ahead.popleft()
-            source.ahead_bytes -= passed.size_bytes
-            source.cached.add(passed)
+        while source.ahead and source.ahead[0][0] <= offset:
+            source.ahead_bytes -= source.ahead.popleft()[1]
         self._grant_credit(source)
         if not source.ahead:
             self._with_new_frames.pop(partition, None)
-        return source.ahead[0] if source.ahead else None
+        return self.old_frame(partition, offset) if source.ahead else None
 
     def old_frame(self, partition: int, offset: int) -> Frame | None:
         if (source := self.sources.get(partition)) is None:
             return None
-        found = source.cached.find(offset)
-        found = found or next((each for each in source.ahead if offset < each.next_offset), None)
-        if found is not None and found.base_offset <= offset:
+        if (found := source.cached.find(offset)) is not None:
             return found
-        is_fetchable = source.is_verified and offset >= source.log_start_offset and not self._is_retrying
-        if is_fetchable and source.refetch is None:
+        is_fetchable = source.is_verified and source.log_start_offset <= offset < source.end_offset
+        may_start = source.refetch is None and len(self._refetching) < MAX_REFETCHES and not self._is_retrying
+        if is_fetchable and may_start:
             source.refetch = self._subscribe(source, Cursor(offset), REFETCH_BYTES)
+            if source.refetch is not None:
+                self._refetching.add(source)
         return None
+
+    def end_offset(self, partition: int) -> int:
+        return self.sources[partition].end_offset if partition in self.sources else UNKNOWN
 
     # --- subscriptions ---
 
@@ -255,6 +263,7 @@ class TopicReader:
             if each is not None:
                 each.link.stop(each.id)
         source.subscription = source.refetch = None
+        self._refetching.discard(source)
         source.is_verified = False
 
     def _leader_of(self, source: Source) -> tuple[int, int]:
@@ -325,13 +334,14 @@ class TopicReader:
 
     def _handle(self, subscription: _Subscription, fetched: FetchedPartition) -> None:
         source, first_offset = subscription.link.sources[subscription.id]
+        decoded = self._cache.decoded
         try:
             if fetched.HasField("error"):
                 raise from_proto(fetched.error)
             if subscription == source.refetch:
-                self._take_refetched(source, subscription, list(_frames(fetched, first_offset)))
+                self._take_refetched(source, subscription, list(_frames(fetched, first_offset, decoded)))
             else:
-                self._take_ahead(source, list(_frames(fetched, source.fetch_from.offset)))
+                self._take_ahead(source, list(_frames(fetched, source.fetch_from.offset, decoded)))
         except StreamkeepError as error:
             must_locate = isinstance(error, OffsetOutOfRangeError) and subscription != source.refetch
             self._failed(source, error)
@@ -339,12 +349,16 @@ class TopicReader:
                 self._relocate(source)
             return
         source.problem, source.is_verified, source.end_offset = "", True, fetched.last_stable_offset
+        source.high_watermark = fetched.high_watermark
         self._note_log_start(source, fetched.log_start_offset)
         self._listener.fetched()
 
     def _take_ahead(self, source: Source, frames: list[Frame]) -> None:
+        if frames:
+            self._cache.trim()
         for frame in frames:
-            source.ahead.append(frame)
+            source.cached.add(frame)
+            source.ahead.append((frame.next_offset, frame.size_bytes))
             source.ahead_bytes += frame.size_bytes
             source.credit_bytes -= frame.size_bytes
             source.fetch_from = Cursor(frame.next_offset, frame.leader_epoch)
@@ -354,6 +368,7 @@ class TopicReader:
         if frames:
             subscription.link.stop(subscription.id)
             source.refetch = None
+            self._refetching.discard(source)
         for frame in frames:
             source.cached.add(frame)
 
@@ -410,7 +425,7 @@ class TopicReader:
         return start.offset, Cursor(end.offset, end.leader_epoch)
 
 
-def _frames(fetched: FetchedPartition, offset: int) -> Iterator[Frame]:
+def _frames(fetched: FetchedPartition, offset: int, decoded: DecodedFrames) -> Iterator[Frame]:
     """Yield the fetched batches. Raises CorruptDataError if one is corrupt or offsets are missing."""
     aborted = AbortedBatches(
         [(each.producer_id, each.first_offset, each.marker_offset) for each in fetched.aborted]
@@ -419,7 +434,7 @@ def _frames(fetched: FetchedPartition, offset: int) -> Iterator[Frame]:
         verify_batch(batch, batch.records)
         if batch.base_offset > offset:
             break
-        frame = Frame(batch, is_hidden=batch in aborted)
+        frame = Frame(batch, decoded, is_hidden=batch in aborted)
         offset = frame.next_offset
         yield frame
     if fetched.next_offset > offset:

@@ -30,9 +30,30 @@ PARKED = -2
 
 NO_KEY = 0
 SUSPECT_LOSSES = 2
-"""A record is suspected of crashing workers once this many members were removed while they held its lease."""
+"""A record is suspected of crashing workers once it has been lost this many times in a row."""
 ROWS_PER_STEP = 1_000
 """How many offset ranges of a queue's stored state are loaded before other tasks get to run."""
+END = 2**63 - 1
+
+
+def holder_bit(number: int) -> int:
+    """Return the bit that stands for a holder in `History.tried`. Holders may share one."""
+    return 1 << number % 32
+
+
+class History(NamedTuple):
+    """What went wrong with a record so far. The fields are documented in the QueueChange protobuf message."""
+
+    crashes: int = 0
+    suspicions: int = 0
+    tried: int = 0
+
+    @property
+    def is_suspect(self) -> bool:
+        return self.suspicions >= SUSPECT_LOSSES
+
+
+NO_HISTORY = History()
 
 
 class Range(NamedTuple):
@@ -51,6 +72,7 @@ class Range(NamedTuple):
     time_ms: int = 0
     """For leased records, when they were leased. For waiting records, when they may next be delivered."""
     key: int = NO_KEY
+    history: History = NO_HISTORY
 
 
 class Cursor(NamedTuple):
@@ -90,6 +112,22 @@ class Header:
     redrive_offset: int = 0
     expired: int = 0
     superseded: int = 0
+    acknowledged: int = 0
+    discarded: int = 0
+    blocked: int | None = None
+    worked_in_mirror: int = 0
+
+
+_EXTENDED_FIELDS = (
+    "acknowledged",
+    "discarded",
+    "blocked",
+    "worked_in_mirror",
+    "crashes",
+    "suspicions",
+    "tried",
+)
+"""The fields of a QueueChange that a broker below feature level 11 would refuse."""
 
 
 class QueueState:
@@ -133,6 +171,13 @@ class QueueState:
         """Return the partition's lowest range of unfinished records, or None."""
         return self._ranges[partition][1][0] if partition in self._ranges else None
 
+    def holder(self, member_id: str) -> Holder:
+        """Return the member's entry. On first use it gets the lowest unused number."""
+        if member_id not in self.holders:
+            used = {each.number for each in self.holders.values()}
+            self.set_holder(member_id, Holder(min(set(range(1, len(used) + 2)) - used)))
+        return self.holders[member_id]
+
     def lowest_unfinished(self, partition: int) -> int:
         first = self.first(partition)
         return self.cursors[partition].offset if first is None else first.start
@@ -170,6 +215,12 @@ class QueueState:
     def remove(self, run: Sequence[Range]) -> None:
         """Remove finished records from the queue. `run` lists their successive ranges in one partition."""
         self.put(Range(run[0].partition, run[0].start, run[-1].end, FINISHED))
+
+    def cut(self, partition: int, offset: int, cursor: Cursor = NO_CURSOR) -> None:
+        """Forget the partition's unfinished records from `offset` on, and set its read position."""
+        for run in reversed(self.runs(partition, offset, END)):
+            self.remove(run)
+        self.set_cursor(partition, cursor)
 
     def set_cursor(self, partition: int, cursor: Cursor) -> None:
         """Set the queue's read position in a partition, or remove it if `cursor` is NO_CURSOR."""
@@ -209,10 +260,10 @@ class QueueState:
 
     def _count(self, each: Range, sign: int) -> None:
         """Add a range of records to the queue's counters and indexes, or remove it if `sign` is -1."""
-        partition, start, end, state, _, losses, time_ms, key = each
+        partition, start, end, state, _, _, time_ms, key, history = each
         self.range_count += sign
         self.records[state] += sign * (end - start)
-        if losses >= SUSPECT_LOSSES:
+        if history is not NO_HISTORY and history.is_suspect:
             self.suspects[state] += sign * (end - start)
         if sign < 0:
             if key:
@@ -232,11 +283,11 @@ class QueueState:
 
     def change(self) -> QueueChange:
         """Return the modifications since the last call of `clear_change`."""
-        return _encode(self.header, self._new_cursors, self._new_holders, self._new_rows)
+        return encode(self.header, self._new_cursors, self._new_holders, self._new_rows)
 
     def snapshot(self) -> QueueChange:
         """Return the queue's whole state, as a change that rebuilds it from an empty state."""
-        return _encode(self.header, self.cursors, self.holders, list(self))
+        return encode(self.header, self.cursors, self.holders, list(self))
 
     def clear_change(self) -> None:
         """Forget the pending modifications, because they have been written to the log."""
@@ -245,12 +296,12 @@ class QueueState:
 
     def replay(self, change: QueueChange) -> Iterator[None]:
         """Apply a stored change or snapshot, yielding regularly so that other tasks can run."""
-        self.header = Header(**{each.name: getattr(change, each.name) for each in fields(Header)})
+        self.header = decode_header(change)
         for cursor in change.cursors:
             self.set_cursor(cursor.partition, Cursor(cursor.offset, cursor.leader_epoch))
         for holder in change.holders:
             self.set_holder(holder.member_id, Holder(holder.number, holder.settled))
-        for row in _decode_rows(change):
+        for row in decode_rows(change):
             self._overwrite(row)
             self._replayed_rows += 1
             if self._replayed_rows % ROWS_PER_STEP == 0:
@@ -266,10 +317,10 @@ def _overlap(starts: Sequence[int], ranges: Sequence[Range], start: int, end: in
     return low, bisect_left(starts, end, low)
 
 
-def _encode(
+def encode(
     header: Header, cursors: dict[int, Cursor], holders: dict[str, Holder], rows: Sequence[Range]
 ) -> QueueChange:
-    partitions, starts, ends, states, failures, losses, times_ms, keys = (
+    partitions, starts, ends, states, failures, losses, times_ms, keys, histories = (
         zip(*rows, strict=True) if rows else [()] * len(Range._fields)
     )
     change = QueueChange(
@@ -283,6 +334,11 @@ def _encode(
         time_deltas=_deltas(times_ms),
         keys=keys,
     )
+    if any(failures) or any(losses):
+        for column, values in zip(
+            (change.crashes, change.suspicions, change.tried), zip(*histories, strict=True), strict=True
+        ):
+            column.extend(values)
     for partition, cursor in cursors.items():
         change.cursors.add(partition=partition, offset=cursor.offset, leader_epoch=cursor.leader_epoch)
     for member_id, holder in holders.items():
@@ -290,12 +346,35 @@ def _encode(
     return change
 
 
+def without_extensions(change: QueueChange) -> QueueChange:
+    """Remove the fields that need feature level 11 from the change, and return it."""
+    for name in _EXTENDED_FIELDS:
+        change.ClearField(name)  # type: ignore[arg-type]
+    return change
+
+
+def decode_header(change: QueueChange) -> Header:
+    header = Header(**{each.name: getattr(change, each.name) for each in fields(Header)})
+    return header if change.HasField("blocked") else replace(header, blocked=None)
+
+
 def _deltas(values: Sequence[int]) -> list[int]:
     return list(map(sub, values, (0, *values)))
 
 
-def _decode_rows(change: QueueChange) -> Iterable[Range]:
+def decode_rows(change: QueueChange) -> Iterable[Range]:
     starts = list(accumulate(change.start_deltas))
     ends, times_ms = map(add, starts, change.lengths), accumulate(change.time_deltas)
     states, failures, losses = change.states, change.failures, change.losses
-    return map(Range, change.partitions, starts, ends, states, failures, losses, times_ms, change.keys)
+    histories = (
+        map(History, change.crashes, change.suspicions, change.tried)
+        if change.crashes
+        else map(_presumed_history, losses)
+    )
+    keys = change.keys
+    return map(Range, change.partitions, starts, ends, states, failures, losses, times_ms, keys, histories)
+
+
+def _presumed_history(losses: int) -> History:
+    """Return the history of a record of which only the losses were stored. A suspect has run alone."""
+    return History(max(0, losses - SUSPECT_LOSSES), losses) if losses else NO_HISTORY

@@ -12,11 +12,11 @@ from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, DescribeQueueReque
 def _check_alter(caller: Caller, request: AlterQueueRequest) -> Refusal:
     """Authorize a change to a queue. Like an offset reset, it needs read access to the group.
 
-    Creating a queue needs the same permissions as joining it.
+    Creating or restoring a queue needs the same permissions as joining it.
     """
     refusal = caller.check(READ, GROUP, request.queue)
-    if refusal is None and request.HasField("create"):
-        definition = request.create.queue.definition
+    if refusal is None and request.WhichOneof("change") in ("create", "restore"):
+        definition = (request.create if request.HasField("create") else request.restore).queue.definition
         return caller.check(READ, TOPIC, definition.topic) or caller.check(
             READ, TOPIC, definition.dead_letters
         )

@@ -101,7 +101,13 @@ def create(invocation: Invocation, /, *, name: str, start: str, **definition: An
 
     question = _start_question(start)
     _check_definition(name, definition)
-    ask(invocation, lambda cluster: cluster.admin.create_queue(name, start=question, **definition))
+
+    async def run(cluster: Cluster) -> QueueInfo:
+        await cluster.admin.create_queue(name, start=question, **definition)
+        return await cluster.admin.describe_queue(name)
+
+    for problem in ask(invocation, run).problems:
+        note(f"warning: {problem}")
     _report(invocation, name, f"queue {name} is ready")
 
 
@@ -271,6 +277,13 @@ def discard(invocation: Invocation, /, *, name: str, until: int | None, yes: boo
     show_default=True,
     help="A job that has failed this often is a dead letter.",
 )
+@click.option(
+    "--reject-code",
+    type=click.IntRange(1, 255),
+    metavar="CODE",
+    help="The exit code with which the command makes its job a dead letter at once.",
+)
+@click.option("--until-empty", is_flag=True, help="Exit once no job is unread, running or waiting.")
 @cluster_options
 @pass_invocation
 def work(
@@ -281,6 +294,8 @@ def work(
     command: tuple[str, ...],
     jobs: int,
     max_failures: int,
+    reject_code: int | None,
+    until_empty: bool,
     **definition: Any,
 ) -> None:
     """Run a command for each job, with the record's value on standard input.
@@ -288,9 +303,10 @@ def work(
     \b
     streamctl queue work thumbnails --topic photos -j 8 -- ./make-thumbnail
 
-    Exit code 0 acknowledges the job, and any other retries it with backoff. The command gets JOB_TOPIC,
-    JOB_PARTITION, JOB_OFFSET and JOB_DELIVERY_COUNT in its environment. After Ctrl-C or SIGTERM, running
-    commands have 25 seconds to finish.
+    Exit code 0 acknowledges the job, and any other retries it with backoff. The command gets JOB_ID,
+    JOB_TOPIC, JOB_PARTITION, JOB_OFFSET, JOB_DELIVERY_COUNT, JOB_KEY, JOB_KEY_BASE64 and JOB_HEADERS (pairs
+    in JSON) in its environment, except any that is null, contains a zero byte or exceeds 64 KiB. After Ctrl-C
+    or SIGTERM, running commands have 25 seconds to finish. If the worker is killed, so are they.
     """
     from streamctl.commands.queue import working
     from streamctl.connection import ask
@@ -301,9 +317,7 @@ def work(
         raise click.UsageError(f"'{command[0]}' is not an executable file or a command on the PATH")
 
     async def run(cluster: Cluster) -> None:
-        consumer: QueueConsumer[bytes, bytes] = QueueConsumer(
-            cluster.client, queue=name, max_failures=max_failures, **definition
-        )
-        await working.work(consumer, command, jobs)
+        worker: Any = QueueConsumer(cluster.client, queue=name, max_failures=max_failures, **definition)
+        await working.work(worker, command, jobs, reject_code=reject_code, until_empty=until_empty)
 
     ask(invocation, run)

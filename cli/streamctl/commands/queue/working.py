@@ -3,59 +3,108 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
-import signal
+from base64 import b64encode
 from collections.abc import Sequence
-from contextlib import suppress
-from functools import partial
+from contextlib import closing, suppress
 
-from streamkeep import Job, QueueConsumer, Retry
+from streamctl.errors import CommandError
+from streamkeep import Job, QueueConsumer, Reject, Retry
+from streamkeep.queues.results import describe_exit
 from streamkeep_common.client_log import get_logger
+from streamkeep_common.limits import KIB
+from streamkeep_common.seams.real.reaper import Reaper, kill_group
 from streamkeep_common.tasks import start_task
+
+MAX_VARIABLE_BYTES = 64 * KIB
+"""Linux cannot start a command with an environment variable of twice this size."""
 
 _logger = get_logger("streamkeep.queues.work")
 
 
-async def work(consumer: QueueConsumer[bytes, bytes], command: Sequence[str], concurrency: int) -> None:
-    """Run the command for each job of the queue, until this coroutine is cancelled.
+async def work(
+    consumer: QueueConsumer[bytes, bytes],
+    command: Sequence[str],
+    concurrency: int,
+    *,
+    reject_code: int | None,
+    until_empty: bool,
+) -> None:
+    """Run the command for each job of the queue, until this coroutine is cancelled, and then return.
 
     After cancellation, commands that are still running may finish within the consumer's close timeout.
     """
-    async with consumer:
-        running = start_task(consumer.run(partial(_run_command, command), concurrency=concurrency))
-        try:
-            await asyncio.shield(running)
-        finally:
+    with closing(Reaper()) as reaper:
+        handler = _Command(consumer, command, reject_code, reaper)
+        async with consumer:
+            until = "empty" if until_empty else None
+            running = start_task(consumer.run(handler.run, concurrency=concurrency, until=until))  # type: ignore[arg-type]
+            with suppress(asyncio.CancelledError):
+                await asyncio.shield(running)
             consumer.stop()
             await running
+    if handler.failure is not None:
+        raise CommandError(f"cannot start {command[0]}: {handler.failure.strerror}")
 
 
-async def _run_command(command: Sequence[str], job: Job[bytes, bytes]) -> None:
-    """Run the command with the job's value on stdin. Raises Retry unless it exits with 0.
+class _Command:
+    """Runs the command with a job's value on stdin, in a session of its own, where Ctrl-C cannot reach it."""
 
-    The command runs in a new process session, so that Ctrl-C in the terminal does not kill it.
-    """
-    process = await asyncio.create_subprocess_exec(
-        *command, stdin=asyncio.subprocess.PIPE, env=_environment(job), start_new_session=True
-    )
-    try:
-        await process.communicate(job.value or b"")
-    finally:
-        if process.returncode is None:
-            with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            await process.wait()
-    if code := process.returncode:
-        ending = f"exited with code {code}" if code > 0 else f"was killed by signal {-code}"
-        _logger.warning("the command %s for offset %d of %s-%d", ending, job.offset, job.topic, job.partition)
-        raise Retry(f"the command {ending}")
+    def __init__(
+        self,
+        consumer: QueueConsumer[bytes, bytes],
+        command: Sequence[str],
+        reject_code: int | None,
+        reaper: Reaper,
+    ) -> None:
+        self.failure: OSError | None = None
+        """Why the command could not be started, which is not the job's fault."""
+        self._consumer = consumer
+        self._command = command
+        self._reject_code = reject_code
+        self._reaper = reaper
+
+    async def run(self, job: Job[bytes, bytes]) -> None:
+        try:
+            process = await asyncio.create_subprocess_exec(
+                *self._command, stdin=asyncio.subprocess.PIPE, env=_environment(job), start_new_session=True
+            )
+        except OSError as error:
+            self.failure = error
+            self._consumer.stop()
+            await job.release()
+            return
+        self._reaper.add(process.pid)
+        try:
+            await process.communicate(job.value or b"")
+        finally:
+            if process.returncode is None:
+                kill_group(process.pid)
+                await process.wait()
+            self._reaper.discard(process.pid)
+        if code := process.returncode:
+            ending = f"the command {describe_exit(code)}"
+            _logger.warning("%s for offset %d of %s-%d", ending, job.offset, job.topic, job.partition)
+            raise Reject(ending) if code == self._reject_code else Retry(ending)
 
 
 def _environment(job: Job[bytes, bytes]) -> dict[str, str]:
-    return {
-        **os.environ,
+    """Return the command's environment. A variable that cannot hold its value is left unset."""
+    headers = [(name, value.decode(errors="replace")) for name, value in job.headers]
+    variables = {
+        "JOB_ID": job.id,
         "JOB_TOPIC": job.topic,
         "JOB_PARTITION": str(job.partition),
         "JOB_OFFSET": str(job.offset),
         "JOB_DELIVERY_COUNT": str(job.delivery_count),
+        "JOB_KEY": None if job.key is None else os.fsdecode(job.key),
+        "JOB_KEY_BASE64": None if job.key is None else b64encode(job.key).decode(),
+        "JOB_HEADERS": json.dumps(headers),
     }
+    inherited = {name: text for name, text in os.environ.items() if name not in variables}
+    return inherited | {name: text for name, text in variables.items() if text is not None and _fits(text)}
+
+
+def _fits(text: str) -> bool:
+    return "\0" not in text and len(os.fsencode(text)) <= MAX_VARIABLE_BYTES

@@ -1,0 +1,95 @@
+"""Orders the waiting records of a work queue whose time has come. This module performs no I/O."""
+
+from __future__ import annotations
+
+from heapq import heappop, heappush
+from typing import NamedTuple
+
+from streamkeep_broker.groups.queues.state import WAITING, QueueState, Range
+
+
+class Lane(NamedTuple):
+    """Identifies due records of one partition that are leased in order.
+
+    Most records share their partition's main lane. Suspects, and records that are waiting for particular
+    workers, are set aside with those that have the same needs, so that they hold up no others.
+    """
+
+    partition: int
+    is_suspect: bool = False
+    needs: tuple[int, int, int] | None = None
+
+
+def side_lane(each: Range) -> Lane:
+    history = each.history
+    return Lane(each.partition, history.is_suspect, (history.tried, each.failures, history.crashes))
+
+
+class _Sweep:
+    """The start offsets of a lane's ranges, in ascending passes.
+
+    Ascending order fetches each batch once. A record that returns waits for the next pass, so that the
+    lowest offsets cannot starve the others.
+    """
+
+    def __init__(self) -> None:
+        self.heap: list[tuple[int, int]] = []
+        self.position = (0, -1)
+
+    def add(self, start: int) -> None:
+        number, passed = self.position
+        heappush(self.heap, (number + (start <= passed), start))
+
+
+class DueRanges:
+    """An index of the ranges in `state` that are ready for delivery. Outdated entries are dropped lazily."""
+
+    def __init__(self, state: QueueState) -> None:
+        self._state = state
+        self._lanes: dict[Lane, _Sweep] = {}
+
+    def lanes(self, *, of_suspects: bool) -> list[Lane]:
+        """Return the lanes, starting with the one that was served longest ago."""
+        return [each for each in self._lanes if each.is_suspect == of_suspects]
+
+    def collect(self, now_ms: int, limit: int) -> int:
+        """Add the ranges whose time has come. Looks at `limit` timers at most, and returns how many."""
+        timers, count = self._state.timers, 0
+        while timers and timers[0][0] <= now_ms and count < limit:
+            count += 1
+            time_ms, partition, start = heappop(timers)
+            each = self._state.at(partition, start)
+            if each is not None and (each.start, each.state, each.time_ms) == (start, WAITING, time_ms):
+                self._add(side_lane(each) if each.history.is_suspect else Lane(partition), start)
+        return count
+
+    def first(self, lane: Lane, now_ms: int) -> Range | None:
+        """Return the lane's next range, or None if it has none."""
+        heap = self._lanes[lane].heap
+        while heap:
+            start = heap[0][1]
+            each = self._state.at(lane.partition, start)
+            if each is not None and (each.start, each.state) == (start, WAITING) and _belongs(each, lane):
+                if each.time_ms <= now_ms:
+                    return each
+                heappush(self._state.timers, (each.time_ms, lane.partition, start))  # The clock was set back.
+            heappop(heap)
+        del self._lanes[lane]
+        return None
+
+    def served(self, lane: Lane) -> None:
+        """Note that the lane's first range has been dealt with, in whole or in part."""
+        sweep = self._lanes[lane] = self._lanes.pop(lane)
+        sweep.position = heappop(sweep.heap)
+
+    def set_aside(self, lane: Lane, each: Range) -> None:
+        """Move the first range of a main lane to its side lane."""
+        heappop(self._lanes[lane].heap)
+        self._add(side_lane(each), each.start)
+
+    def _add(self, lane: Lane, start: int) -> None:
+        (self._lanes.get(lane) or self._lanes.setdefault(lane, _Sweep())).add(start)
+
+
+def _belongs(each: Range, lane: Lane) -> bool:
+    return not each.history.is_suspect if lane.needs is None else side_lane(each) == lane

@@ -1,0 +1,110 @@
+"""The messages between a queue's worker and its child processes. This module performs no I/O.
+
+Each is a length and that many bytes. A child begins with READY. It answers each job with READY if the handler
+returned, or else with a `Report`. Before that it may send reports that settle the job, which the worker
+answers.
+"""
+
+from __future__ import annotations
+
+import json
+import struct
+import traceback
+from io import BytesIO
+from typing import NamedTuple
+
+from streamkeep.queues.copies import RawJob
+from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
+from streamkeep.queues.letters import error_message
+from streamkeep.queues.results import UnusableResult
+from streamkeep_common.errors import LeaseLostError
+from streamkeep_common.limits import KIB, MIB
+
+LENGTH = struct.Struct("!I")
+READY = b""
+MAX_REPORT_BYTES = MIB
+_MAX_TEXT = 16 * KIB
+_KNOWN = (Retry, Reject, Postpone, UnusableResult, LeaseLostError)
+"""The exceptions that keep their meaning in the other process."""
+
+
+def framed(message: bytes) -> bytes:
+    return LENGTH.pack(len(message)) + message
+
+
+def encode_job(job: RawJob) -> bytes:
+    """Return a line of JSON with the job's small fields and the sizes of the others, which follow it."""
+    parts = [job.key, job.value, *(value for _, value in job.headers)]
+    sizes = [None if each is None else len(each) for each in parts]
+    line = json.dumps([job[:4], job[7:], [name for name, _ in job.headers], sizes])
+    return b"".join([line.encode(), b"\n", *filter(None, parts)])
+
+
+def decode_job(message: bytes) -> RawJob:
+    stream = BytesIO(message)
+    (topic, partition, offset, timestamp_ms), (count, is_redriven), names, sizes = json.loads(
+        stream.readline()
+    )
+    key, value, *values = (None if size is None else stream.read(size) for size in sizes)
+    headers = list(zip(names, values, strict=True))
+    return RawJob(topic, partition, offset, timestamp_ms, key, value, headers, count, is_redriven)
+
+
+class ChildError(Exception):
+    """Stands for an exception in a child process, whose class the worker does not import."""
+
+
+class Report(NamedTuple):
+    """An exception, or an outcome that a handler asks for.
+
+    `kind` is "acknowledged", "released", or the name of the exception's class in `_KNOWN`, if any.
+    """
+
+    kind: str
+    type_name: str = ""
+    message: str = ""
+    after_ms: int | None = None
+    trace: str = ""
+    is_request: bool = False
+    """The handler is still running, and waits until this outcome is stored."""
+    is_last: bool = False
+    """The child is unfit for more jobs."""
+
+    @classmethod
+    def of(cls, outcome: BaseException | str) -> Report:
+        if isinstance(outcome, str):
+            return cls(outcome)
+        while isinstance(outcome, BaseExceptionGroup) and len(outcome.exceptions) == 1:
+            outcome = outcome.exceptions[0]
+        kind = next((each.__name__ for each in _KNOWN if isinstance(outcome, each)), "")
+        after_ms = outcome.after_ms if isinstance(outcome, Retry | Postpone) else None
+        trace = "" if kind else "".join(traceback.format_exception(outcome))[-_MAX_TEXT:]
+        message = error_message(outcome)[:_MAX_TEXT]
+        return cls(kind, type(outcome).__name__, message, None if after_ms is None else int(after_ms), trace)
+
+    def encode(self) -> bytes:
+        return json.dumps(self).encode()
+
+    @classmethod
+    def decode(cls, message: bytes) -> Report:
+        return cls(*json.loads(message))
+
+    def error(self) -> Exception:
+        """Return an exception with the same meaning, class name and text, and the traceback as a note."""
+        base = next((each for each in _KNOWN if each.__name__ == self.kind), ChildError)
+        kind = (
+            base
+            if base.__name__ == self.type_name
+            else type(self.type_name, (base,), {"__module__": "builtins"})
+        )
+        error: Exception = (
+            kind(self.message, after_ms=self.after_ms)
+            if issubclass(kind, Retry | Postpone)
+            else kind(self.message)  # type: ignore[arg-type]
+        )
+        if self.trace:
+            error.add_note(f"In the child process:\n{self.trace.rstrip()}")
+        return error
+
+    def verdict(self) -> Verdict:
+        return self.error() if self.type_name else self.kind  # type: ignore[return-value]

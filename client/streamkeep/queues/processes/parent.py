@@ -1,0 +1,217 @@
+"""Starts, supervises and replaces the processes in which a queue's worker runs its handler."""
+
+from __future__ import annotations
+
+import asyncio
+import multiprocessing
+import os
+import signal
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from multiprocessing.connection import Connection
+from multiprocessing.process import BaseProcess
+
+from streamkeep.queues.jobs import AnyJob, raw_job, state_of
+from streamkeep.queues.member import QueueMember
+from streamkeep.queues.processes.child import Program, main
+from streamkeep.queues.processes.messages import LENGTH, MAX_REPORT_BYTES, READY, Report, encode_job, framed
+from streamkeep.queues.results import describe_exit
+from streamkeep.queues.threads import HandlerThread
+from streamkeep_common.seams.real.reaper import Reaper, kill_group
+from streamkeep_common.tasks import cancel_and_wait, run_together, start_task
+
+START_TIMEOUT_S = 300.0
+"""How long a child may take to import the handler, which may load a large model."""
+START_ATTEMPTS = 3
+"""How often a replacement may fail to start before the worker gives up."""
+EXIT_TIMEOUT_S = 5.0
+"""How long an idle child may take to run its exit handlers before it is killed."""
+SIGNAL_LAG_S = 0.2
+
+_ADVICE = (
+    "with `processes`, the handler and the serializers must be defined at the top level of a module or "
+    'script file, and the script must start its worker under `if __name__ == "__main__":`'
+)
+
+
+@asynccontextmanager
+async def children(
+    member: QueueMember, program: Program, count: int, max_jobs: int | None
+) -> AsyncIterator[list[Child]]:
+    """Run `count` children during the block, which begins once all are ready or the member has stopped.
+
+    Raises TypeError if they cannot import the program.
+    """
+    reaper = Reaper()
+    started = [Child(member, program, reaper, max_jobs) for _ in range(count)]
+    try:
+        starting = start_task(run_together(*(each.start() for each in started)))
+        stopping = start_task(member.stopped.wait())
+        try:
+            await asyncio.wait([starting, stopping], return_when=asyncio.FIRST_COMPLETED)
+            if not member.stopped.is_set():
+                starting.result()
+        finally:
+            await cancel_and_wait(starting, stopping)
+        yield started
+    finally:
+        try:
+            await asyncio.gather(*(each.close() for each in started))
+        finally:
+            reaper.close()
+
+
+class Child:
+    """One place for a child process, which is replaced when it has died or run `max_jobs` jobs."""
+
+    _reader: asyncio.StreamReader
+
+    def __init__(self, member: QueueMember, program: Program, reaper: Reaper, max_jobs: int | None) -> None:
+        self._member = member
+        self._program = program
+        self._reaper = reaper
+        self._max_jobs = max_jobs
+        self._thread = HandlerThread()  # Starting and joining a process block.
+        self._process: BaseProcess | None = None
+        self._writer: asyncio.StreamWriter | None = None
+        self._jobs_left = 0.0
+        self._is_idle = False
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether a living process waits for a job."""
+        return (
+            self._is_idle and self._jobs_left > 0 and not (self._reader.at_eof() or self._reader.exception())
+        )
+
+    async def start(self) -> None:
+        context = multiprocessing.get_context("spawn")
+        ours, theirs = context.Pipe()
+        with ours:
+            pipe = socket.socket(fileno=os.dup(ours.fileno()))
+        self._reader, self._writer = await asyncio.open_unix_connection(sock=pipe)
+        # multiprocessing kills daemons at exit, and would wait for any other process.
+        process = context.Process(
+            target=main, args=(theirs, self._program), name="streamkeep-handler", daemon=True
+        )
+
+        try:
+            async with asyncio.timeout(START_TIMEOUT_S):
+                await self._thread.run(partial(self._spawn, process, theirs))
+                is_ready = await self._receive() is not None
+        except TimeoutError:
+            raise ChildProcessError(
+                f"a child process took over {START_TIMEOUT_S:g} s to import the handler"
+            ) from None
+        if not is_ready:
+            code = await self._end(EXIT_TIMEOUT_S)
+            failure = f"a child process {describe_exit(code)} before it had imported the handler"
+            raise ChildProcessError(failure) if (code or 0) < 0 else TypeError(f"{failure}; {_ADVICE}")
+        self._is_idle, self._jobs_left = True, self._max_jobs or float("inf")
+
+    def _spawn(self, process: BaseProcess, pipe: Connection) -> None:
+        try:
+            process.start()
+        except BrokenPipeError:  # The child has died, which the caller finds out.
+            return
+        except OSError:
+            raise
+        except Exception as error:  # Objects that cannot be passed on raise many kinds of errors.
+            raise TypeError(f"a child process cannot import the handler ({error}); {_ADVICE}") from None
+        finally:
+            pipe.close()
+        self._process = process
+        self._reaper.add(process.pid or 0)
+
+    async def replace(self) -> None:
+        """End the process and start another. Raises if that fails repeatedly."""
+        for attempts_left in reversed(range(START_ATTEMPTS)):
+            await self._end(EXIT_TIMEOUT_S if self._is_idle else 0)
+            try:
+                await self.start()
+            except (OSError, TypeError) as error:
+                if not attempts_left:
+                    raise
+                self._member.log("cannot replace a child process, will retry: %s", error)
+                await self._member.client.clock.sleep(1)
+            else:
+                return
+
+    async def handle(self, job: AnyJob) -> None:
+        """Run the handler in the process, and raise what it raises. Cancelling this kills the process."""
+        self._is_idle = False
+        self._jobs_left -= 1
+        try:
+            report = await self._converse(job)
+        except BaseException:
+            self._kill()
+            raise
+        if report is not None:
+            self._jobs_left = 0 if report.is_last else self._jobs_left
+            raise report.error()
+
+    async def _converse(self, job: AnyJob) -> Report | None:
+        self._send(encode_job(raw_job(job)))
+        while (message := await self._receive()) is not None:
+            report = None if message == READY else Report.decode(message)
+            if report is None or not report.is_request:
+                self._is_idle = True
+                return report
+            try:
+                await self._member.settle([job], report.verdict())
+            except Exception as error:
+                self._send(Report.of(error).encode())
+            else:
+                self._send(READY)
+        if (code := await self._end(0)) == -signal.SIGTERM:
+            await self._member.client.clock.sleep(SIGNAL_LAG_S)
+            if self._member.stopped.is_set():  # A service manager has signalled the worker and its children.
+                state_of(job).interrupt()
+                return None
+        raise ChildProcessError(f"the process that ran the handler {describe_exit(code)}")
+
+    def _send(self, message: bytes) -> None:
+        if self._writer is not None and not self._writer.is_closing():
+            self._writer.write(framed(message))
+
+    async def _receive(self) -> bytes | None:
+        """Return the next message, or None if the process has died or sends nonsense."""
+        with suppress(asyncio.IncompleteReadError, ConnectionError):
+            (size,) = LENGTH.unpack(await self._reader.readexactly(LENGTH.size))
+            if size <= MAX_REPORT_BYTES:
+                return await self._reader.readexactly(size)
+        return None
+
+    def _kill(self) -> None:
+        if (process := self._process) is not None and process.pid is not None:
+            process.kill()  # It leads no group until it has imported the handler.
+            kill_group(process.pid)
+
+    async def _end(self, patience_s: float) -> int | None:
+        """Give the process `patience_s` to exit, kill it and all that it has started, and return its code."""
+        self._is_idle = False
+        if self._writer is not None:
+            self._writer.transport.abort()
+        return await self._thread.run(partial(self._join, patience_s))
+
+    def _join(self, patience_s: float) -> int | None:
+        """Runs in the thread, and so after any start that is still in progress."""
+        if (process := self._process) is None:
+            return None
+        process.join(patience_s)
+        self._kill()
+        process.join()
+        self._process = None
+        self._reaper.discard(process.pid or 0)
+        return process.exitcode
+
+    async def close(self) -> None:
+        try:
+            if not self._is_idle:
+                self._kill()
+            await self._end(EXIT_TIMEOUT_S if self._is_idle else 0)
+        finally:
+            self._kill()
+            self._thread.close()

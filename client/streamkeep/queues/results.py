@@ -1,0 +1,98 @@
+"""Waits for the work that a queue's handler has returned, so that no job is acknowledged before it is done."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import inspect
+import itertools
+import subprocess
+import types
+from functools import partial
+from typing import Any
+
+from streamkeep.queues.threads import HandlerThread, as_failure
+
+_PLAIN = frozenset({type(None), bool, int, float, str, bytes})
+_NEVER_RUN = (
+    *(types.GeneratorType, types.AsyncGeneratorType, types.FunctionType, types.MethodType, partial),
+    *(map, filter, zip, enumerate, itertools.chain, itertools.starmap),
+)
+
+
+class UnusableResult(Exception):  # noqa: N818 - it never reaches a program
+    """A handler returned work whose outcome the worker cannot learn. The job fails with a TypeError."""
+
+
+async def complete(result: Any, thread: HandlerThread) -> None:
+    """Wait for all the work in a handler's result, and raise the error of any that fails.
+
+    Lists, tuples, sets and the values of dicts are searched. Anything that is not work is ignored.
+    """
+    pending, seen = [result], {}
+    while pending:
+        each = pending.pop()
+        if type(each) in _PLAIN or id(each) in seen:  # Some objects return themselves when they are awaited.
+            continue
+        seen[id(each)] = each
+        if isinstance(each, list | tuple | set | frozenset | dict):
+            pending += reversed(list(each.values() if isinstance(each, dict) else each))
+        else:
+            pending.append(await _wait_for(each, thread))
+
+
+async def _wait_for(work: Any, thread: HandlerThread) -> object:
+    if inspect.isawaitable(work):
+        try:
+            return await work
+        except SystemExit as error:
+            raise as_failure(error) from error
+    if isinstance(work, concurrent.futures.Future):
+        return await thread.wait_for(work)
+    if _has(work, "done", "result"):  # as a blocking `Delivery` does
+        return await thread.run(work.result)
+    if _has(work, "ready", "get") or _has(work, "succeeded", "get"):  # multiprocessing, Celery, kafka-python
+        return await thread.run(work.get)
+    if isinstance(work, subprocess.Popen | asyncio.subprocess.Process):
+        code = await (thread.run(work.wait) if isinstance(work, subprocess.Popen) else work.wait())
+        if code:
+            raise ChildProcessError(f"the process that the handler returned {describe_exit(code)}")
+        return None
+    _refuse_unfinished(work)
+    return None
+
+
+def _refuse_unfinished(result: object) -> None:
+    kind = type(result)
+    if isinstance(result, _NEVER_RUN) or kind.__module__ == "multiprocessing.pool":
+        raise UnusableResult(
+            f"the handler returned a {kind.__name__}, whose work has not run, so the job was not processed; "
+            "do the work before returning, and use no `yield`"
+        )
+    if _has(result, "is_alive", "join") or _has(result, "wait"):
+        raise UnusableResult(
+            f"the handler returned a {kind.__name__}, and the worker cannot tell whether its work succeeds; "
+            "wait for it in the handler, or return a future"
+        )
+
+
+def _has(value: object, *methods: str) -> bool:
+    return all(callable(getattr(type(value), name, None)) for name in methods)
+
+
+def describe_exit(code: int | None) -> str:
+    """Say how a process ended, given its return code."""
+    if code is None:
+        return "ended"
+    return f"exited with code {code}" if code >= 0 else f"was killed by signal {-code}"
+
+
+def is_shut_down_pool(error: BaseException) -> bool:
+    """Return whether the error comes from a pool that was closed. The standard library has no type for it."""
+    if (
+        type(error) not in (RuntimeError, ValueError)
+        or len(error.args) != 1
+        or type(error.args[0]) is not str
+    ):
+        return False
+    return error.args[0].startswith(("cannot schedule new futures after", "Pool not running"))
