@@ -71,7 +71,7 @@ PARTS: dict[str, list[str]] = {
         *("ConsumerInterceptor", "ConsumerMetrics"),
     ],
     "Work queues": [
-        *("QueueConsumer", "Job", "Jobs", "Retry", "Reject"),
+        *("QueueConsumer", "Job", "Jobs", "Retry", "Postpone", "Reject", "QueueMetrics", "JobInterceptor"),
     ],
     "Administration": ["Admin", "Acl", "AccessDecision", "Quota"],
     "Sharing connections": ["Client"],

@@ -62,7 +62,14 @@ def input_of(given: _AnyConsumer | TransactionJobs | None) -> Member | Transacti
     """Convert the `consumer` argument of `begin_transaction` to its internal form: a consumer becomes its
     `Member`, and work queue jobs and None are returned unchanged.
     """
-    return given if given is None or isinstance(given, TransactionJobs) else given.member
+    if given is None or isinstance(given, TransactionJobs):
+        return given
+    if not hasattr(given, "member"):
+        raise TypeError(
+            f"a transaction takes a Consumer, or the Jobs that QueueConsumer.take returns, not a "
+            f"{type(given).__name__}"
+        )
+    return given.member
 
 
 class NamedConsumers:

@@ -116,9 +116,15 @@ class RegistrySerializer:
         ca_file: str | PathLike[str] | None = None,
         timeout_ms: int = 30_000,
     ) -> None:
-        self._client = RegistryClient(
-            url, user=user, password=password, token=token, ca_file=ca_file, timeout_ms=timeout_ms
-        )
+        access: dict[str, Any] = {
+            "user": user,
+            "password": password,
+            "token": token,
+            "ca_file": ca_file,
+            "timeout_ms": timeout_ms,
+        }
+        self._client = RegistryClient(url, **access)
+        self._arguments = (url, subject, schema), {"schema_type": schema_type, "register": register, **access}
         self._subject, self._registers, self._schema_type = subject, register, schema_type
         self._given = schema if isinstance(schema, str | type | None) else json.dumps(schema)
         self._format = _given_format(self._given, schema_type)
@@ -128,6 +134,10 @@ class RegistrySerializer:
         self._lookups: dict[int, _Lookup] = {}
         self._lookups_lock = threading.Lock()
         self._now_s = RealClock().monotonic
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Give a child process a new serializer with the same arguments."""
+        return partial(type(self), **self._arguments[1]), self._arguments[0]
 
     def __repr__(self) -> str:
         return f"RegistrySerializer({self._client.url!r}, {self._subject!r})"
