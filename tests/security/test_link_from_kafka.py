@@ -38,6 +38,7 @@ def token_url(secured):
         def do_POST(self):
             self.rfile.read(int(self.headers["Content-Length"]))
             self.send_response(200 if self.headers["Authorization"] == "Basic aWQ6c2VjcmV0" else 401)
+            self.send_header("Content-Type", "application/json")
             self.end_headers()
             self.wfile.write(json.dumps({"access_token": secured.provider.token("link")}).encode())
 
@@ -90,8 +91,9 @@ async def test_a_topic_that_cannot_be_read_is_named_and_holds_up_only_the_switch
         config = link_of(secured, login, west.bootstrap)
 
         async def has_copied_the_other():
-            orders, private = (await admin.describe_mirror("in")).topics or (None, None)
-            assert orders and orders.lag_s is not None
+            topics = {each.topic: each for each in (await admin.describe_mirror("in")).topics}
+            assert topics["orders"].lag_s is not None
+            private = topics["private"]
             assert (private.state, private.detail) == ("missing", "Kafka's ACLs do not let the link read it")
 
         async with running(config):

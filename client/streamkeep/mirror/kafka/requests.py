@@ -31,6 +31,8 @@ SAMPLE_BYTES = 256 * KIB
 _CONNECT_TIMEOUT_MS = 5_000
 _REQUEST_TIMEOUT_MS = 30_000
 _POLL_MS = 100
+_GRACE_POLLS = 30
+"""How long an interrupted call may go on. kafka-python leaks a socket that is closed while it connects."""
 _MAX_RESPONSE_BYTES = 128 * MIB
 _LOOKUPS = 2
 _IDLE_STATES = ("Empty", "Dead")
@@ -177,9 +179,13 @@ class KafkaRequests:
 
     def _call(self, node_id: int | None, request: object) -> Any:
         """Send a request to a broker, or to any if `node_id` is None, and return the response."""
+        if self._is_interrupted.is_set():
+            raise errors.Cancelled("the link is stopping")
         future = self._client.send(node_id, request)
+        polls_left = _GRACE_POLLS
         while not future.is_done:
-            if self._is_interrupted.is_set():
+            polls_left -= self._is_interrupted.is_set()
+            if polls_left < 0:
                 raise errors.Cancelled("the link is stopping")
             self._client.poll(timeout_ms=_POLL_MS, future=future)
         if future.failed():

@@ -171,9 +171,10 @@ class KafkaSource:
 
     async def aclose(self) -> None:
         self._requests.interrupt()
-        self._thread.submit(self._requests.close)
+        closing = self._thread.submit(self._requests.close)
         self._thread.shutdown(wait=False)
         await self._readers.aclose()
+        await asyncio.shield(asyncio.wrap_future(closing))
 
     async def _check_ids(self, partition: SourcePartition) -> None:
         topic = partition.topic_partition.topic
