@@ -30,7 +30,7 @@ PARTS = {
     "Windowing": "Windows WindowResults WindowTable Window tumbling hopping daily sliding session",
     "Aggregates": "count total mean least most first last collect",
     "Testing": "Driver",
-    "Errors": "TopologyError ProcessingError StateError NotReadyError",
+    "Errors": "TopologyError ProcessingError StateError NotReadyError NotOwnerError",
 }
 
 

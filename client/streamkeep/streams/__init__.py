@@ -20,7 +20,7 @@ from streamkeep.streams.app import App
 from streamkeep.streams.driver import Driver
 from streamkeep.streams.dsl import Stream, Table, WindowResults, Windows, WindowTable
 from streamkeep.streams.engine.stateless import Record
-from streamkeep.streams.errors import NotReadyError, ProcessingError, StateError, TopologyError
+from streamkeep.streams.errors import NotOwnerError, NotReadyError, ProcessingError, StateError, TopologyError
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.process import Process
 from streamkeep.streams.view import View
@@ -31,6 +31,7 @@ __all__ = [
     "App",
     "Driver",
     "Metrics",
+    "NotOwnerError",
     "NotReadyError",
     "Process",
     "ProcessingError",

@@ -28,6 +28,7 @@ from streamkeep.streams.topology.describe import as_mermaid, as_text
 from streamkeep.streams.topology.graph import Graph
 from streamkeep.streams.topology.layout import Layout
 from streamkeep.streams.topology.planner import plan
+from streamkeep.user_functions import check_function
 from streamkeep_common.topics import check_topic_name
 
 K = TypeVar("K")
@@ -50,6 +51,8 @@ class App:
     max_clock_skew   a record whose time is more than this ahead of the clock is processed, but does not
                      advance event time.
     session_timeout  a process loses its tasks after this long without a heartbeat. Default: the brokers'.
+    address          where this process serves queries, such as "http://10.0.0.5:8000". It is only advertised,
+                     so that `Table.owner` can return it in the other processes.
     """
 
     def __init__(
@@ -64,6 +67,7 @@ class App:
         idle_after: Duration | None = "5s",
         max_clock_skew: Duration = "1m",
         session_timeout: Duration | None = None,
+        address: str | None = None,
     ) -> None:
         self.name = name
         self._options = Options(
@@ -78,12 +82,13 @@ class App:
             session_timeout_ms=None
             if session_timeout is None
             else duration_ms(session_timeout, "session_timeout", minimum=1_000),
+            address=address,
         )
-        self._graph = Graph(name)
+        self._graph = Graph(name, address)
         self._sources: dict[str, Step] = {}
         self._metrics = Metrics()
         self._stopping = Event()
-        self._state = LiveState(name)
+        self._state = LiveState(name, address)
 
     @overload
     def stream(self, topic: str) -> Stream[bytes, bytes]: ...
@@ -137,12 +142,12 @@ class App:
             self._graph.global_topics[topic] = (
                 source.key if known.type == source.key.type else key_codec(bytes)
             )
-            return Table(self._graph, source, stored_in(topic, source.value.decode), everywhere=True)
+            return Table(self._graph, source, stored_in(topic, source.value.read), (topic,), everywhere=True)
         inputs = (self._graph.add(source),)
         step = self._graph.stateful(
             Role.TABLE, "table", inputs, SourceTable, None, name="", value=source.value
         )
-        return Table(self._graph, step, stored_in(step.topic, source.value.decode))
+        return Table(self._graph, step, stored_in(step.topic, source.value.read), (step.topic,))
 
     def run(
         self,
@@ -200,7 +205,7 @@ class App:
 
         `partitions` is one partition count for all source topics, or a count for each topic by name. `now` is
         the simulated wall-clock time, against which `max_clock_skew` is measured. Without `now`, no timestamp
-        counts as being in the future.
+        counts as being in the future, and wall-clock timers count from 0.
         """
         counts = {
             topic: partitions if isinstance(partitions, int) else partitions.get(topic, 1)
@@ -223,6 +228,8 @@ class App:
 
     def _source(self, topic: str, key: Any, value: Any, time: object) -> Step:
         check_topic_name(topic)
+        if time is not None:
+            check_function(time, "time=")
         if topic == self._options.dead_letter_topic:
             raise ValueError(f"an application cannot read its own dead-letter topic '{topic}'")
         step = Step(Role.SOURCE, "read", topic, (), key_codec(key), source_codec(value), Source, time, topic)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,10 +13,12 @@ import msgspec
 import msgspec.inspect
 
 from streamkeep.serializers import BYTES, STR, SchemaRegistryUnavailableError, Serializer
+from streamkeep.streams.errors import StateError
 from streamkeep.streams.exact import PREFIX, ExactForm, identical
 from streamkeep.streams.json_types import JSON_ERRORS, encode_json, is_model, is_supported, json_decoder
 from streamkeep.streams.keys import KeyVariants, canonical_json, encode_sorted
-from streamkeep.streams.shapes import classes_in, fields_of
+from streamkeep.streams.shapes import classes_in, fields_of, runs_user_code
+from streamkeep.user_functions import check_methods
 
 T = TypeVar("T")
 
@@ -52,6 +55,8 @@ class Codec:
     """
     serializer: Serializer[Any] | None = None
     """The user's serializer, if the codec was made from one."""
+    stored: StoredJson | None = None
+    """What implements `encode_state`, if the format is JSON."""
 
     @property
     def read(self) -> Callable[[bytes], Any]:
@@ -78,6 +83,7 @@ def codec_of(given: Any) -> Codec:
     if given in (bytes, bytes | None, BYTES):
         return Codec(BYTES.encode, BYTES.encode, bytes, bytes if given is BYTES else given, "bytes")
     if not isinstance(given, type) and hasattr(given, "encode") and hasattr(given, "decode"):
+        check_methods([given], "encode", "decode")
         return Codec(
             given.encode, given.encode, given.decode, Any, f"serializer {given.name}", serializer=given
         )
@@ -87,11 +93,11 @@ def codec_of(given: Any) -> Codec:
 def source_codec(given: Any) -> Codec:
     """Return the codec for a source topic's values, whose type or format is `given`."""
     # A value that was decoded from a topic can be encoded again, so skip the round-trip check on state
-    # writes. Pydantic models still need it, because they can exclude or change fields.
+    # writes, unless a model, an initializer or a default can give a field a value that JSON would change.
     codec = json_codec(Any) if given is Any else codec_of(given)
     if codec.name != "json":
         return replace(codec, encode_state=codec.encode)
-    if _has_models(codec.type):
+    if _can_change(codec.type) or _has_unreadable_defaults(codec.type):
         return codec
     return replace(codec, encode_state=codec.encode, decode=codec.read)
 
@@ -107,13 +113,37 @@ def key_codec(given: Any) -> Codec:
         return replace(codec, canonical=partial(_reserialized, codec))
     variants = KeyVariants(given, codec.read) if KeyVariants.are_needed(given) else None
     canonical = canonical_json(codec.read) if variants is None else variants.serialize
-    write = partial(_encode_model_key, codec.read) if _has_models(given) else encode_sorted
+    write = partial(_encode_checked_key, codec.read) if _can_change(given) else encode_sorted
     encode = write if _has_one_serialization(given) else lambda key: canonical(write(key))
     return replace(codec, encode=encode, canonical=canonical, variants=variants)
 
 
-def _has_models(kind: Any) -> bool:
-    return any(is_model(each) for _, each in classes_in(kind))
+def _can_change(kind: Any) -> bool:
+    """Return whether an initializer or a model's options can change a value that is encoded and decoded."""
+    return runs_user_code(kind) or any(is_model(each) for _, each in classes_in(kind))
+
+
+def _has_unreadable_defaults(kind: Any) -> bool:
+    """Return whether a field has a default that JSON would not restore, as in `limit: int = None`."""
+    for _, each in classes_in(kind):
+        types = {field.name: field.type for field in fields_of(each)}
+        for name, default in _defaults(each):
+            try:
+                if not identical(default, json_decoder(types[name])(encode_json(default))):
+                    return True
+            except JSON_ERRORS:
+                return True
+    return False
+
+
+def _defaults(kind: type) -> list[tuple[str, Any]]:
+    fields: Any = ()
+    if issubclass(kind, msgspec.Struct):
+        fields = msgspec.structs.fields(kind)
+    elif dataclasses.is_dataclass(kind):
+        fields = dataclasses.fields(kind)
+    absent = (dataclasses.MISSING, msgspec.NODEFAULT, msgspec.UNSET)
+    return [(each.name, each.default) for each in fields if all(each.default is not mark for mark in absent)]
 
 
 def _has_one_serialization(kind: Any) -> bool:
@@ -126,9 +156,9 @@ def _has_one_serialization(kind: Any) -> bool:
     return kind in (int, bool)
 
 
-def _encode_model_key(read: Callable[[bytes], Any], key: Any) -> bytes:
-    """Encode a key that contains a pydantic model, raising ValueError if it would read back changed. Excluded
-    fields or validators could otherwise turn different keys into the same one."""
+def _encode_checked_key(read: Callable[[bytes], Any], key: Any) -> bytes:
+    """Encode a key, raising ValueError if it would read back changed. Excluded fields, validators or
+    initializers could otherwise turn different keys into the same one."""
     data = encode_sorted(key)
     if type(back := read(data)) is type(key) and back != key:
         raise ValueError(
@@ -162,11 +192,19 @@ def json_codec(kind: Any) -> Codec:
             f"{kind!r} cannot be read from JSON: use a Struct, a dataclass, a pydantic model or a Serializer"
         )
     # A value is stored as plain JSON if it decodes to an equal value, so that earlier releases can read it.
-    is_extended = any(is_supported(each) for _, each in classes_in(kind))
-    stored = _StoredJson(kind, identical if is_extended else partial(_equal, kind))
+    runs_code = runs_user_code(kind)
+    is_extended = runs_code or any(is_supported(each) for _, each in classes_in(kind))
+    stored = StoredJson(kind, identical if is_extended else partial(_equal, kind), runs_code=runs_code)
     fields = tuple(field.encode_name for field in getattr(shape, "fields", ()))
     return Codec(
-        encode_json, stored.encode_state, stored.decode, kind, "json", fields, decode_json=stored.decode_json
+        encode_json,
+        stored.encode_state,
+        stored.decode,
+        kind,
+        "json",
+        fields,
+        decode_json=stored.decode_json,
+        stored=stored,
     )
 
 
@@ -176,7 +214,7 @@ def state_codec(kind: Any) -> Codec:
     It is stricter than `json_codec`: a stored value must decode to the same Python types, not merely to an
     equal value. Decoding raises ValueError if the data has a field that `kind` no longer declares.
     """
-    codec = replace(json_codec(kind), encode_state=_StoredJson(kind, identical).encode_state)
+    codec = replace(json_codec(kind), encode_state=StoredJson(kind, identical).encode_state, stored=None)
     has_fields = any(fields_of(each) for _, each in classes_in(kind))
     return replace(codec, decode=partial(_decode_all_fields, codec.decode)) if has_fields else codec
 
@@ -197,22 +235,30 @@ def check_storable(value: Any, encode_state: Callable[[Any], bytes]) -> None:
         encode_state(value)
 
 
-class _StoredJson:
+class StoredJson:
     """Encodes values for a state store. It writes plain JSON if that decodes to the same value, and otherwise
-    JSON with type tags (`ExactForm`).
+    JSON with type tags (`ExactForm`). With `runs_code` it prefers the tags, because decoding plain JSON runs
+    the user's initializers again.
     """
 
-    def __init__(self, kind: Any, is_same: Callable[[Any, Any], bool]) -> None:
+    def __init__(self, kind: Any, is_same: Callable[[Any, Any], bool], *, runs_code: bool = False) -> None:
         self.decode_json = json_decoder(kind)
+        self.prefers_plain = False
+        """Set in an application that an earlier release created, whose processes may still be running."""
         self._is_same = is_same
+        self._runs_code = runs_code
         self._exact = ExactForm(kind)
 
     def encode_state(self, value: Any) -> bytes:
-        with suppress(*JSON_ERRORS):  # On an error, `ExactForm` stores the value or reports the problem.
+        if self._runs_code and not self.prefers_plain:
+            with suppress(StateError):  # Plain JSON has more types, such as pydantic's URLs.
+                return self._exact.encode(value)
+        try:
             data = encode_json(value)
-            if self._is_same(value, self.decode_json(data)):
-                return data
-        return self._exact.encode(value)
+            is_plain = self._is_same(value, self.decode_json(data))
+        except Exception:  # An initializer may raise anything. `ExactForm` stores the value or says why not.
+            is_plain = False
+        return data if is_plain else self._exact.encode(value)
 
     def decode(self, data: bytes) -> Any:
         return self._exact.decode(data) if data.startswith(PREFIX) else self.decode_json(data)

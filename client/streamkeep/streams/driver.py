@@ -66,7 +66,7 @@ class Driver:
         self._run.settle()
 
     def advance(self, by: Duration) -> None:
-        """Advance event time, which closes windows and fires timers.
+        """Advance event time, which closes windows and fires timers, and advance the wall clock as much.
 
         The event time of every input partition is set to the latest event time of any of them, plus `by`.
         Without this call, a partition that has received no record holds back event time.
@@ -74,16 +74,22 @@ class Driver:
         by_ms = duration_ms(by, "by")
         sources = [each for task in self._run.tasks.values() for each in task.sources]
         self._time = max(self._time, *(each.time for each in sources)) + by_ms
-        self._run.now_ms += by_ms
+        self._run.advance_clock(by_ms)
         for step in self._run.layout.in_flow_order():
             for source in (each for each in sources if each.step is step):
                 source.time = max(source.time, self._time)
                 source.emit_watermark(Watermark(source.time))
                 self._run.settle()
 
+    def advance_clock(self, by: Duration) -> None:
+        """Advance only the wall clock, which fires the timers that were set with `clock="wall"`. The clock
+        starts at `app.test(now=)`, or else at 0.
+        """
+        self._run.advance_clock(duration_ms(by, "by"))
+
     def end(self) -> None:
-        """Signal the end of the input, as in `run(until="end")`: all windows close and all pending timers
-        fire.
+        """Signal the end of the input, as in `run(until="end")`: all windows close and all pending
+        event-time timers fire.
         """
         self._run.finish()
 
@@ -104,7 +110,8 @@ class Driver:
 
     def records(self, topic: str, *, key: Any = None, value: Any = None) -> list[Record[Any, Any]]:
         """Like `read`, but return whole `Record` objects, which include timestamps and headers."""
-        if topic not in (*self._run.layout.topic_partitions, self._run.environment.options.dead_letter_topic):
+        known = (*self._run.layout.topic_partitions, self._run.environment.options.dead_letter_topic)
+        if topic not in known and not self._run.layout.graph.chooses_topics:
             raise ValueError(f"the application neither reads nor writes a topic '{topic}'")
         decode_key = skipping_none(_text_or_bytes if key is None else codec_of(key).decode)
         decode_value = skipping_none(_json_or_text if value is None else codec_of(value).decode)

@@ -5,9 +5,8 @@ The classes are in one module because the methods of each return the others.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import replace
-from inspect import iscoroutinefunction, isgeneratorfunction
 from typing import Any, Generic, Literal, TypeVar, overload
 
 from streamkeep.streams.aggregates import Aggregate
@@ -22,7 +21,15 @@ from streamkeep.streams.codecs import (
 )
 from streamkeep.streams.engine import stateless
 from streamkeep.streams.engine.aggregation import AggregateTable, aggregate_codec
-from streamkeep.streams.engine.joins import GlobalLookup, Join, JoinKind, Reader, StreamJoin, TableLookup
+from streamkeep.streams.engine.joins import (
+    Fetch,
+    GlobalLookup,
+    Join,
+    JoinKind,
+    Reader,
+    StreamJoin,
+    TableLookup,
+)
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.ordering import InOrder
 from streamkeep.streams.engine.processes import ProcessConfig, ProcessOperator
@@ -47,8 +54,10 @@ from streamkeep.streams.times import (
     duration_text,
     instant_ms,
 )
+from streamkeep.streams.topology.foreign_keys import add_foreign_key_join
 from streamkeep.streams.topology.graph import Graph, check_same_keys
 from streamkeep.streams.windows import Window, WindowSpec
+from streamkeep.user_functions import ASYNC, GENERATOR, UNRUN, FunctionKind, check_function, unrun_error
 
 K = TypeVar("K")
 L = TypeVar("L")
@@ -75,10 +84,12 @@ class Stream(Generic[K, V]):
 
     def map(self, function: Callable[[V], W], *, value: Format[W] | None = None) -> Stream[K, W]:
         """Replace each value with the result of `function`. The key, timestamp and headers are unchanged."""
+        _check_step(function, "map", GENERATOR)
         return self._then("map", stateless.Map, function, value=codec_of(value))
 
     def filter(self, keep: Callable[[V], object]) -> Stream[K, V]:
         """Keep the records for which `keep` is true."""
+        _check_step(keep, "filter")
         return self._then("filter", stateless.Filter, keep)
 
     def peek(self, action: Callable[[V], object]) -> Stream[K, V]:
@@ -94,6 +105,7 @@ class Stream(Generic[K, V]):
         self, function: Callable[[V], Iterable[W]], *, value: Format[W] | None = None
     ) -> Stream[K, W]:
         """Replace each record with one record for each value that `function` returns."""
+        _check_step(function, "flat_map", GENERATOR)
         return self._then("flat_map", stateless.FlatMap, function, value=codec_of(value))
 
     def map_async(
@@ -103,6 +115,7 @@ class Stream(Generic[K, V]):
         `concurrency` calls run concurrently, and the results keep the records' order. All calls in a process
         run on one event loop, so they can share connections.
         """
+        check_function(function, "map_async", ASYNC)
         if concurrency < 1:
             raise ValueError(f"concurrency must be at least 1, not {concurrency}")
         return self._then("map_async", stateless.MapAsync, (function, concurrency), value=codec_of(value))
@@ -113,6 +126,7 @@ class Stream(Generic[K, V]):
         """Like `map`, but `function` takes a list of values and returns a list with one result for each. If
         it raises, it is called again with one value at a time, to find the records that fail.
         """
+        _check_step(function, "map_batches", GENERATOR)
         return self._then("map_batches", stateless.MapBatches, function, value=codec_of(value))
 
     @overload
@@ -121,6 +135,7 @@ class Stream(Generic[K, V]):
     def key_by(self, function: Callable[[V], L], *, key: Format[L]) -> Stream[L, V]: ...
     def key_by(self, function: Callable[[V], Any], *, key: Any = str) -> Stream[Any, V]:
         """Give each record a new key. The next stateful step then reads through a repartition topic."""
+        _check_step(function, "key_by")
         return self._then("key_by", stateless.KeyBy, function, role=Role.REKEY, key=key_codec(key))
 
     def records(self) -> Stream[K, Record[K, V]]:
@@ -133,9 +148,11 @@ class Stream(Generic[K, V]):
     def branch(self, *conditions: Callable[[V], object]) -> tuple[Stream[K, V], ...]:
         """Split the stream into one stream for each condition, plus a last one for records that match none. A
         record goes to the first condition that it matches."""
+        for condition in conditions:
+            _check_step(condition, "branch")
 
         def choose(value: V) -> tuple[int, V]:
-            matching = (number for number, condition in enumerate(conditions) if condition(value))
+            matching = (number for number, condition in enumerate(conditions) if _ran(condition(value)))
             return next(matching, len(conditions)), value
 
         chosen = self._then("branch", stateless.Map, choose)
@@ -167,8 +184,15 @@ class Stream(Generic[K, V]):
         )
         return Stream(self._graph, step)
 
-    def to(self, topic: str, *, key: Format[K] | None = None, value: Format[V] | None = None) -> None:
-        """Write the records to a topic, which is created if it is missing. The key chooses the partition."""
+    def to(
+        self, topic: str | Callable[[V], str], *, key: Format[K] | None = None, value: Format[V] | None = None
+    ) -> None:
+        """Write the records to a topic, which is created if it is missing. The key chooses the partition.
+
+        `topic` may be a function that returns the topic for each value. Every name that it returns becomes a
+        topic, so do not build it from unchecked input. A record fails if the name is invalid, or is one of
+        the application's inputs or internal topics.
+        """
         _add_sink(self._graph, self._step, topic, key, value)
 
     def count(self, *, name: str = "", expire_after: Duration | None = None) -> Table[K, int]:
@@ -262,7 +286,8 @@ class Stream(Generic[K, V]):
         `grace`.
 
         A table with `everywhere=True` is always read in its current state. For such a table, `on` may be a
-        function that computes the lookup key from the record's value.
+        function that computes the lookup key from the record's value. A record fails if that key does not
+        have the type of the table's keys.
 
         With a stream, records match if their times are at most `within` apart. The records of both sides are
         kept for `within` plus `grace`. A result has both records' headers, and the left record wins if names
@@ -303,14 +328,10 @@ class Stream(Generic[K, V]):
         return Stream(self._graph, self._graph.stateless(self._step, action, operator, config, **changes))
 
     def _observe(self, name: str, action: Callable[[V], object]) -> Stream[K, V]:
-        if iscoroutinefunction(action) or isgeneratorfunction(action):
-            raise TypeError(
-                f"{name} would never run the body of {action!r}, because it is an async or generator "
-                "function; use map_async or flat_map"
-            )
+        _check_step(action, name)
 
         def observe(value: V) -> V:
-            action(value)
+            _ran(action(value))
             return value
 
         return self._then(name, stateless.Map, observe)
@@ -327,12 +348,15 @@ class Stream(Generic[K, V]):
             traits=reducer.traits + _state_traits(reducer.state_type),
         )
         decode = aggregate_codec(reducer.state_type).decode
-        return Table(self._graph, step, stored_in(step.topic, lambda data: reducer.result(decode(data))))
+        read = stored_in(step.topic, lambda data: reducer.result(decode(data)))
+        return Table(self._graph, step, read, (step.topic,))
 
     def _join(
         self, other: Table[Any, Any] | Stream[K, Any], join: Join, on: object, value: Any, name: str
     ) -> Stream[K, Any]:
         left, right = self._step, other._step
+        if on is not None:
+            _check_step(on, "on=")
         if isinstance(other, Table) and other._everywhere:
             if on is None:
                 check_same_keys(left.name, left.key, right.name, right.key)
@@ -358,45 +382,58 @@ class Table(Generic[K, V]):
     """A table with the latest value of each key, from `App.table` or from an aggregation. A value of None
     deletes the key. The options `value=` and `name=` work as they do for `Stream`."""
 
-    def __init__(self, graph: Graph, step: Step, read: Reader, *, everywhere: bool = False) -> None:
+    def __init__(
+        self, graph: Graph, step: Step, read: Reader, stores: tuple[str, ...], *, everywhere: bool = False
+    ) -> None:
         self._graph = graph
         self._step = step
         self._read = read
+        self._stores = stores
+        """The topics of the stores that `_read` uses. The first has every key of the table."""
         self._everywhere = everywhere
 
     def map(self, function: Callable[[V], W], *, value: Format[W] | None = None) -> Table[K, W]:
         """Return a table with `function` applied to each value. The mapped values are not stored, so every
         `get` on the new table calls `function` again.
         """
+        _check_step(function, "map")
         return self._derive("map", function, codec_of(value))
 
     def filter(self, keep: Callable[[V], object]) -> Table[K, V]:
         """Keep the rows for which `keep` is true. An update for which it is false deletes the key."""
-        return self._derive("filter", lambda value: value if keep(value) else None, self._step.value)
+        _check_step(keep, "filter")
+        return self._derive("filter", lambda value: value if _ran(keep(value)) else None, self._step.value)
 
     def join(
         self,
-        other: Table[K, U],
+        other: Table[L, U],
         merge: Callable[[V, U], W],
         *,
+        on: Callable[[V], L | None] | None = None,
         value: Format[W] | None = None,
         name: str = "",
     ) -> Table[K, W]:
         """Join two tables by key. The result has a row for each key that both tables have, computed by
         `merge` from the two values. It is updated when either side changes.
+
+        With `on`, this is a foreign-key join (KIP-213): each row is joined with the row of `other` whose key
+        `on` returns for its value, and None matches no row. The result keeps this table's keys, and the
+        tables may have different partition counts. An update fails if `on` returns another type than that of
+        the keys of `other`.
         """
-        return self._join(other, Join("join", merge), value, name)
+        return self._join(other, Join("join", merge), on, value, name)
 
     def left_join(
         self,
-        other: Table[K, U],
+        other: Table[L, U],
         merge: Callable[[V, U | None], W],
         *,
+        on: Callable[[V], L | None] | None = None,
         value: Format[W] | None = None,
         name: str = "",
     ) -> Table[K, W]:
         """Like `join`, but keep every key of this table, merging it with None if `other` has no row."""
-        return self._join(other, Join("left_join", merge), value, name)
+        return self._join(other, Join("left_join", merge), on, value, name)
 
     def changes(self) -> Stream[K, V | None]:
         """Return the table's updates as a stream, with None for a deleted key. If the table is the result of
@@ -408,6 +445,11 @@ class Table(Generic[K, V]):
         """Write the table's updates to a topic. If the topic does not exist, it is created as a compacted
         topic.
         """
+        if callable(topic):
+            raise TypeError(
+                "a table is written to one topic, because a deletion has no value to choose a topic by; "
+                "use changes().to(...), whose function gets None for a deletion"
+            )
         _add_sink(self._graph, self._partitioned(), topic, key, value)
 
     def get(self, key: K) -> V | None:
@@ -415,31 +457,69 @@ class Table(Generic[K, V]):
         or is tested.
 
         While the process is starting, or the table is being restored or first loaded, the call waits for up
-        to 30 s and then raises NotReadyError. A key whose task runs in another process also gives None. To
-        read all keys, write the table to a topic and use a `View`.
+        to 30 s and then raises NotReadyError. A key whose task runs in another process raises
+        NotOwnerError if the application has an `address`, and otherwise gives None.
         """
         value: V | None = self._read(_running_state(self._graph).fetch, self._step.key.encode(key))
         return value
+
+    def items(self, *, partition: int | None = None) -> Iterator[tuple[K, V]]:
+        """Return the keys and values in this process's tasks, in no particular order. They are copied into
+        memory as of one commit, after a wait like that of `get`.
+
+        To scan the whole table, ask each process in `owners` for its `partition`. If the task has moved
+        meanwhile, that raises NotOwnerError, so no row is missed or seen twice.
+        """
+        stores = _running_state(self._graph).rows(self._stores, partition)
+        rows = (
+            (key, self._read(lambda topic, key: stores[topic].get(key), key))
+            for key in stores[self._stores[0]]
+        )
+        return ((self._step.key.decode(key), value) for key, value in rows if value is not None)
+
+    def owner(self, key: K) -> str:
+        """Return the `address` of the process that has the key, which must be in the partition that the
+        default partitioner chooses. The answer can be out of date during a rebalance or after a crash.
+
+        While no process has the key's task, the call waits for up to 30 s and then raises NotReadyError.
+        """
+        return _advertising(self._graph).owner(self._stores[0], self._step.key.encode(key))
+
+    def owners(self) -> list[str]:
+        """Like `owner`, but return the address for each partition of the table, by partition number."""
+        return _advertising(self._graph).owners(self._stores[0])
 
     def _derive(self, action: str, function: Callable[[V], Any], codec: Codec) -> Table[K, Any]:
         convert, step = skipping_none(function), self._step
         if not self._everywhere:
             step = self._graph.stateless(step, action, stateless.Map, convert, value=codec, is_table=True)
-        return Table(
-            self._graph, step, lambda fetch, key: convert(self._read(fetch, key)), everywhere=self._everywhere
-        )
 
-    def _join(self, other: Table[K, Any], join: Join, value: Any, name: str) -> Table[K, Any]:
+        def read(fetch: Fetch, key: bytes) -> Any:
+            return _ran(convert(self._read(fetch, key)))
+
+        return Table(self._graph, step, read, self._stores, everywhere=self._everywhere)
+
+    def _join(self, other: Table[Any, Any], join: Join, on: Any, value: Any, name: str) -> Table[K, Any]:
         if not isinstance(other, Table):
             raise TypeError(
                 "a table can only join another table; to join a stream, write stream.join(table, ...)"
             )
-        inputs = (self._partitioned(), other._partitioned())
+        left, right = self._partitioned(), other._partitioned()
+        if on is not None:
+            _check_step(on, "on=")
+            step = add_foreign_key_join(
+                self._graph, (left, right), join, on, name=name, value=codec_of(value)
+            )
+            read = stored_in(step.topic, step.config.stored_result)
+            return Table(self._graph, step, read, (step.topic,))
         step = self._graph.stateful(
-            Role.TABLE_JOIN, join.kind, inputs, TableJoin, join, name=name, value=codec_of(value)
+            Role.TABLE_JOIN, join.kind, (left, right), TableJoin, join, name=name, value=codec_of(value)
         )
         return Table(
-            self._graph, step, lambda fetch, key: join.result(self._read(fetch, key), other._read(fetch, key))
+            self._graph,
+            step,
+            lambda fetch, key: join.result(self._read(fetch, key), other._read(fetch, key)),
+            self._stores + other._stores,
         )
 
     def _partitioned(self) -> Step:
@@ -570,6 +650,10 @@ class WindowTable(Generic[K, W]):
             self._step.topic, self._step.key.encode(key), start_ms, end_ms
         )
 
+    def owner(self, key: K) -> str:
+        """Return the `address` of the process that has the key's windows, like `Table.owner`."""
+        return _advertising(self._graph).owner(self._step.topic, self._step.key.encode(key))
+
 
 def stored_in(topic: str, decode: Callable[[bytes], Any]) -> Reader:
     """Return a function that looks up a key in the table stored in `topic`, and decodes its value.
@@ -592,6 +676,17 @@ def _join_of(
     )
 
 
+def _check_step(function: object, what: str, *also: FunctionKind) -> None:
+    check_function(function, what, *also, advice="use a plain function, or map_async or flat_map")
+
+
+def _ran(result: W) -> W:
+    """Return the result of a user's function. Raises TypeError for a coroutine or a generator."""
+    if result is not None and type(result) is not bool and isinstance(result, UNRUN):
+        raise unrun_error(result)
+    return result
+
+
 def _expiry_ms(expire_after: Duration | None) -> int | None:
     return None if expire_after is None else duration_ms(expire_after, "expire_after", minimum=1)
 
@@ -605,6 +700,8 @@ def _check_process(process: Any) -> None:
         raise TypeError(f"process takes a subclass of Process with @dataclass, not {process!r}")
     if taken := set(Process.__annotations__).intersection(json_codec(process).fields):
         raise TypeError(f"{process.__name__} cannot have a field '{taken.pop()}': Process sets it")
+    for method in ("on_record", "on_timer"):
+        check_function(getattr(process, method), f"process({process.__name__})", GENERATOR)
     initial = process()  # Raises TypeError for a field without a default.
     try:
         state_codec(process).encode_state(initial)
@@ -620,14 +717,22 @@ def _running_state(graph: Graph) -> Queries:
     return queries
 
 
-def _add_sink(graph: Graph, source: Step, topic: str, key: Any, value: Any) -> None:
+def _advertising(graph: Graph) -> Queries:
+    if graph.address is None:
+        raise RuntimeError("to find the owner of a key, give every process an address: App(..., address=...)")
+    return _running_state(graph)
+
+
+def _add_sink(graph: Graph, source: Step, topic: str | Callable[[Any], str], key: Any, value: Any) -> None:
+    if not isinstance(topic, str):
+        _check_step(topic, "to")
     graph.stateless(
         source,
         "to",
-        stateless.Sink,
-        None,
+        stateless.Sink if isinstance(topic, str) else stateless.RoutingSink,
+        None if isinstance(topic, str) else topic,
         role=Role.SINK,
-        topic=topic,
+        topic=topic if isinstance(topic, str) else "",
         key=_result_key(source) if key is None else key_codec(key),
         value=source.value if value is None else codec_of(value),
         is_table=source.is_table,

@@ -37,3 +37,9 @@ class NotReadyError(StreamkeepError):
 
     retriable = True
     advice = "Try again later, or wait with app.wait_until_ready()."
+
+
+class NotOwnerError(NotReadyError):
+    """Raised by a query for a key or a partition whose task runs in another process."""
+
+    advice = "Ask the process that table.owner(key) or table.owners() names. Tasks move in a rebalance."

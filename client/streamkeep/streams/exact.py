@@ -22,11 +22,15 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from streamkeep.streams.errors import StateError
-from streamkeep.streams.json_types import is_model
+from streamkeep.streams.json_types import is_model, without_numpy
 from streamkeep.streams.process import Process
-from streamkeep.streams.shapes import classes_in, field_names, is_record
+from streamkeep.streams.shapes import classes_in, field_names, has_initializer, is_record, runs_user_code
 
 PREFIX = b"\x00exact "
+_COMPLETE = PREFIX + b" "
+"""The prefix of a value that is restored without running its classes' initializers, because all that they
+have set is stored. Earlier releases take the second space for part of the JSON.
+"""
 
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _CONTAINERS = (dict, list, tuple, deque, set, frozenset)
@@ -76,11 +80,13 @@ def identical(value: Any, back: Any) -> bool:
     """Return whether `back`, the result of encoding and decoding `value`, is identical to it.
 
     Unlike `==`, this compares types and every field, and NaN equals NaN. An int may come back as the equal
-    float, because type hints allow an int wherever they say float.
+    float, because type hints allow an int wherever they say float. A NumPy scalar comes back as Python's.
     """
     kind = type(value)
     if kind is not type(back):
-        return kind is int and type(back) is float and value == back
+        plain = without_numpy(value)
+        is_widened = kind is int and type(back) is float and value == back
+        return is_widened or (plain is not value and identical(plain, back))
     if kind in _SCALARS:
         return bool(value == back or (value != value and back != back))  # noqa: PLR0124 - NaN
     if kind is tuple or kind is list:
@@ -143,6 +149,7 @@ def _identical_records(value: Any, back: Any) -> bool:
 
 
 _is_record: Callable[[Any], bool] = cache(is_record)
+_has_initializer: Callable[[Any], bool] = cache(has_initializer)
 _is_model: Callable[[Any], bool] = cache(is_model)
 _field_names: Callable[[Any], tuple[str, ...]] = cache(field_names)
 
@@ -205,30 +212,37 @@ class ExactForm:
     def _places(self) -> dict[type, str]:
         return {each: place for place, each in self._classes.items()}
 
+    @cached_property
+    def _prefixes(self) -> tuple[bytes, ...]:
+        return (_COMPLETE, PREFIX) if runs_user_code(self._kind) else (PREFIX,)
+
     def encode(self, value: Any) -> bytes:
         """Encode a value as JSON that preserves its Python types. Raises StateError if the value cannot be
         stored.
         """
         try:
-            data = PREFIX + msgspec.json.encode(self.pack(value, ""))
-            is_restored = identical(value, self.decode(data))
+            packed = msgspec.json.encode(self.pack(value, ""))
+            for prefix in self._prefixes:
+                if identical(value, self.decode(prefix + packed)):
+                    return prefix + packed
         except RecursionError:
             raise UnstorableValueError("the value contains itself or is nested too deeply") from None
         except ValueError as error:
             raise UnstorableValueError(f"the stored value could not be restored: {error}") from error
-        if not is_restored:
-            raise StateError(
-                f"a value of type {type(value).__name__} would change when restored from the state store; "
-                "use a simpler type, such as a dataclass"
-            )
-        return data
+        raise StateError(
+            f"a value of type {type(value).__name__} would change when restored from the state store; "
+            "use a simpler type, such as a dataclass"
+        )
 
     def decode(self, data: bytes) -> Any:
         """Decode a value that `encode` wrote. Raises ValueError if the data does not fit the
         declared type.
         """
         try:
-            return self._unpack(msgspec.json.decode(data[len(PREFIX) :]))
+            return self._unpack(
+                msgspec.json.decode(data[len(PREFIX) :]),
+                _build_bare if data.startswith(_COMPLETE) else _build,
+            )
         except (LookupError, TypeError, AttributeError, ArithmeticError, msgspec.DecodeError) as error:
             raise ValueError(
                 f"the stored data does not fit the declared type: {type(error).__name__}: {error}"
@@ -237,9 +251,9 @@ class ExactForm:
     def pack(self, value: Any, path: str) -> Any:
         """Convert a value to plain lists and scalars with type tags. `path` names its field in error
         messages."""
-        kind = type(value)
-        if _is_plain(value):
+        if _is_plain(value := without_numpy(value)):
             return value
+        kind = type(value)
         if kind in _TEXTS:
             return [kind.__name__, _TEXTS[kind][0](value)]
         if kind in (datetime, time):
@@ -297,14 +311,14 @@ class ExactForm:
         )
         return ["record", self._places[kind], *packed]
 
-    def _unpack(self, packed: Any) -> Any:
+    def _unpack(self, packed: Any, build: Callable[..., Any]) -> Any:
         if not isinstance(packed, list):
             return packed
         tag, *rest = packed
         if tag == "record":
-            groups = ({name: self._unpack(each) for name, each in group.items()} for group in rest[1:])
-            return _build(self._classes[rest[0]], *groups)
-        items = list(map(self._unpack, rest))
+            groups = ({name: self._unpack(each, build) for name, each in group.items()} for group in rest[1:])
+            return build(self._classes[rest[0]], *groups)
+        items = [self._unpack(each, build) for each in rest]
         if tag == "enum":
             return self._classes[items[0]](items[1])
         if tag == "defaultdict":
@@ -387,6 +401,7 @@ def _build(kind: Any, fields: dict[str, Any], others: dict[str, Any]) -> Any:
         return kind(**fields)
     if _is_model(kind):
         record = kind.model_construct(**fields)
+        vars(record).update(fields)
         for name, each in others.items():
             (record.__pydantic_private__ if name.startswith("_") else record.__pydantic_extra__)[name] = each
         return record
@@ -396,6 +411,30 @@ def _build(kind: Any, fields: dict[str, Any], others: dict[str, Any]) -> Any:
         else []
     )
     record = kind(**{name: each for name, each in fields.items() if name not in not_in_init})
+    return _filled(record, fields, others)
+
+
+def _build_bare(kind: Any, fields: dict[str, Any], others: dict[str, Any]) -> Any:
+    """Like `_build`, but without running the class's initializer, unless its fields have changed. That of a
+    `Process` always runs, because a later version of the program may open a connection there.
+    """
+    is_bare = _has_initializer(kind) and fields.keys() == set(_field_names(kind))
+    if not is_bare or _is_model(kind) or issubclass(kind, Process):
+        return _build(kind, fields, others)
+    if not issubclass(kind, msgspec.Struct):
+        return _filled(object.__new__(kind), fields, others)
+    record = _without_initializer(kind)(**fields)
+    vars(object)["__class__"].__set__(record, kind)  # Plain assignment fails for a frozen Struct.
+    return _filled(record, {}, others)
+
+
+@cache
+def _without_initializer(kind: Any) -> Any:
+    """Return a subclass of a Struct whose `__post_init__` does nothing. msgspec cannot skip it otherwise."""
+    return type(kind)(kind.__name__, (kind,), {"__post_init__": lambda _record: None})
+
+
+def _filled(record: Any, fields: dict[str, Any], others: dict[str, Any]) -> Any:
     assign = msgspec.structs.force_setattr if isinstance(record, msgspec.Struct) else object.__setattr__
     for name, each in fields.items():
         assign(record, name, each)

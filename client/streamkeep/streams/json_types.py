@@ -1,4 +1,6 @@
-"""JSON encoding and decoding with msgspec, extended to pydantic models and `collections` containers."""
+"""JSON encoding and decoding with msgspec, extended to pydantic models, `collections` containers and
+NumPy's scalars.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +29,15 @@ def is_model(kind: Any) -> bool:
     return pydantic is not None and is_class and issubclass(kind, pydantic.BaseModel)
 
 
+def without_numpy(value: Any) -> Any:
+    """Return the bool, int, float or str that a NumPy scalar stands for. Any other value is returned as it
+    is. This does not import NumPy."""
+    numpy = sys.modules.get("numpy")
+    if numpy is None or not isinstance(value, numpy.generic) or value.dtype.kind not in "biufU":
+        return value
+    return float(value) if value.dtype.kind == "f" else value.item()
+
+
 def is_supported(kind: Any) -> bool:
     """Return whether `kind` is one of the types that this module adds to those that msgspec can decode."""
     return is_model(kind) or (get_origin(kind) or kind) in _CONTAINERS
@@ -53,6 +64,8 @@ def _encode_other(value: Any) -> Any:
         return msgspec.Raw(_serializer(model).encode(value))
     if isinstance(value, deque):
         return list(value)
+    if (plain := without_numpy(value)) is not value:
+        return plain
     raise TypeError(f"an object of type {type(value).__name__} cannot be written as JSON")
 
 

@@ -33,6 +33,8 @@ class MemoryRun(Queries):
     def __init__(self, layout: Layout, options: Options, now_ms: int = END_OF_TIME) -> None:
         self.layout = layout
         self.now_ms = now_ms
+        self._wall_start_ms = END_OF_TIME if now_ms == END_OF_TIME else 0
+        self._address = options.address
         self.topics: defaultdict[str, list[Write]] = defaultdict(list)
         self._async_calls = AsyncCalls()
         self._latest = {topic: LatestRows(key.canonical) for topic, key in layout.graph.global_topics.items()}
@@ -46,6 +48,7 @@ class MemoryRun(Queries):
             self._async_calls.map,
             lambda _story: None,
             Metrics(tasks=len(layout.tasks)),
+            lambda: self.now_ms - self._wall_start_ms,
         )
         self._logs: dict[TopicPartition, list[ConsumedBatch]] = {
             each: [] for spec in layout.tasks for each in spec.inputs
@@ -109,6 +112,20 @@ class MemoryRun(Queries):
                     pass
                 is_busy |= self.commit(task)
 
+    def advance_clock(self, by_ms: int) -> None:
+        """Advance the wall clock, and fire each wall-clock timer at its own time."""
+        end_ms = self.now_ms + by_ms
+        while True:
+            times = (each.wall_timers.earliest() for task in self.tasks.values() for each in task.processes)
+            due_ms = min((each + self._wall_start_ms for each in times if each is not None), default=None)
+            if due_ms is None or due_ms > end_ms:
+                break
+            self.now_ms = max(self.now_ms, due_ms)
+            for task in self.tasks.values():
+                task.fire_wall_timers()
+            self.settle()
+        self.now_ms = end_ms
+
     def finish(self) -> None:
         """Process all remaining records, then close all windows and fire pending timers."""
         self.settle()
@@ -117,8 +134,20 @@ class MemoryRun(Queries):
                 task.finish(step)
             self.settle()
 
-    def query(self, _topic: str, find: Callable[[Collection[Task]], T | None]) -> T | None:
+    def query(self, _topic: str, _key: bytes, find: Callable[[Collection[Task]], T | None]) -> T | None:
         return find(self.tasks.values())
+
+    def scan(
+        self, _topics: Sequence[str], _partition: int | None, copy: Callable[[Collection[Task]], T]
+    ) -> T:
+        return copy(self.tasks.values())
+
+    def partition_count(self, topic: str) -> int:
+        return self.layout.topic_partitions[topic]
+
+    def addresses(self, _topic: str, partitions: Sequence[int]) -> list[str]:
+        assert self._address is not None, "the caller has checked that there is an address"
+        return [self._address] * len(partitions)
 
     def close(self) -> None:
         self._async_calls.close()

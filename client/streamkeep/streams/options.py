@@ -17,6 +17,8 @@ MAX_APP_NAME = 200
 """The maximum length of an application's name. It leaves room for suffixes in topic names and transactional
 ids."""
 
+MAX_ADDRESS = 1_000
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
@@ -32,12 +34,17 @@ class Options:
     idle_after_ms: int | None
     max_clock_skew_ms: int
     session_timeout_ms: int | None
+    address: str | None = None
 
     def __post_init__(self) -> None:
         check_topic_name(self.name)
         check_topic_name(self.errors)
         if len(self.name) > MAX_APP_NAME:
             raise ValueError(f"the name of an application must have at most {MAX_APP_NAME} characters")
+        if self.address is not None and not (
+            isinstance(self.address, str) and 0 < len(self.address) <= MAX_ADDRESS
+        ):
+            raise ValueError(f"address must be text of 1 to {MAX_ADDRESS} characters, not {self.address!r}")
         for option, allowed in (("guarantee", get_args(Guarantee)), ("store", get_args(StoreKind))):
             if getattr(self, option) not in allowed:
                 raise ValueError(
@@ -47,6 +54,11 @@ class Options:
     @property
     def dead_letter_topic(self) -> str | None:
         return None if self.errors in ("stop", "skip") else self.errors
+
+    @property
+    def own_topics(self) -> list[str]:
+        """Return the application's topics that belong to no step."""
+        return [f"{self.name}.about", f"{self.name}.offsets", *filter(None, [self.dead_letter_topic])]
 
 
 def internal_topic(app: str, step: str, suffix: Literal["state", "keyed"]) -> str:

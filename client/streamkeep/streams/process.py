@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
-from typing import Generic, TypeVar
+from collections.abc import Callable, Iterable
+from typing import Generic, Literal, TypeVar
 
 from streamkeep.streams.times import Duration, duration_ms
 
@@ -27,6 +27,8 @@ class Process(ABC, Generic[K, V, W]):
     key: K
     now_ms: int
     wake_ms: int | None = None
+    _wakes_by_wall_clock: bool = False
+    _wall_clock_ms: Callable[[], int]
 
     @abstractmethod
     def on_record(self, value: V, /) -> Iterable[W] | None:
@@ -36,11 +38,23 @@ class Process(ABC, Generic[K, V, W]):
 
     def on_timer(self) -> Iterable[W] | None:
         """Handle the key's timer, and yield any number of results. It is called when event time reaches the
-        timer, before any later record of this key."""
+        timer, before any later record of this key. For a wall-clock timer, `now_ms` and the time of the
+        results are the clock's time.
+        """
         return None
 
-    def wake(self, after: Duration | None) -> None:
+    def wake(self, after: Duration | None, *, clock: Literal["event", "wall"] = "event") -> None:
         """Set this instance's timer to fire `after` from now, replacing any pending timer. None cancels the
         timer.
+
+        With `clock="wall"`, the timer follows the process's clock instead of event time, so it fires whether
+        or not records arrive. If it comes due while the application is stopped, it fires at the next start.
         """
-        self.wake_ms = None if after is None else self.now_ms + duration_ms(after, "after", minimum=1)
+        if clock not in ("event", "wall"):
+            raise ValueError(f"clock must be 'event' or 'wall', not {clock!r}")
+        if after is None:
+            self.wake_ms = None
+        else:
+            now_ms = self.now_ms if clock == "event" else self._wall_clock_ms()
+            self.wake_ms = now_ms + duration_ms(after, "after", minimum=1)
+        self._wakes_by_wall_clock = clock == "wall" and after is not None

@@ -32,6 +32,25 @@ def is_record(kind: type) -> bool:
     )
 
 
+def has_initializer(kind: Any) -> bool:
+    """Return whether creating an instance of a class runs code of the user's that can change its fields."""
+    if not is_model(kind):
+        return hasattr(kind, "__post_init__") or hasattr(kind, "__attrs_post_init__")
+    decorators = kind.__pydantic_decorators__
+    annotations = (each for field in kind.model_fields.values() for each in field.metadata)
+    return bool(
+        decorators.field_validators
+        or decorators.model_validators
+        or kind.__pydantic_post_init__
+        or any(hasattr(each, "func") for each in annotations)
+    )
+
+
+def runs_user_code(kind: Any) -> bool:
+    """Return whether decoding the type `kind` runs an initializer or a validator, at any depth."""
+    return any(has_initializer(each) for _, each in classes_in(kind))
+
+
 def field_names(kind: Any) -> tuple[str, ...]:
     """Return the field names of a dataclass, Struct, pydantic model, attrs class or NamedTuple."""
     if is_model(kind):

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import TypeAlias
 
+from streamkeep.user_values import whole_number
 from streamkeep_common.limits import MAX_TIMESTAMP_MS
 from streamkeep_common.settings.types import duration
 
@@ -57,6 +58,8 @@ def instant_ms(given: object) -> int:
         given = datetime.fromisoformat(given)
     if isinstance(given, datetime):
         given = ((given if given.tzinfo else given.replace(tzinfo=UTC)) - _EPOCH) // _MILLISECOND
+    if not isinstance(given, int) and (number := whole_number(given)) is not None:
+        given = number
     if not isinstance(given, int):
         raise TypeError(f"a time must be an int of milliseconds, a datetime or ISO 8601 text, not {given!r}")
     if not 0 <= given <= MAX_TIMESTAMP_MS:

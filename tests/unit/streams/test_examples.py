@@ -1,4 +1,4 @@
-"""The seven use cases in examples/."""
+"""The use cases in examples/."""
 
 from examples import (
     commit_log,
@@ -6,6 +6,7 @@ from examples import (
     log_aggregation,
     messaging,
     metrics,
+    orders_with_customers,
     stream_processing,
     website_activity,
 )
@@ -76,3 +77,13 @@ def test_the_first_of_two_competing_writes_wins():
         assert commit_log.table.get("leader") == "ann"
         test.send("writes", commit_log.Write("leader", None))
         assert test.read("key-value")[-1] == ("leader", None)
+
+
+def test_an_order_follows_its_customer():
+    with orders_with_customers.app.test() as test:
+        test.send("shop.public.orders", {"id": 7, "customer_id": 1, "total": "9.50"}, key=7)
+        for customer in ({"id": 1, "name": "Ann"}, {"id": 1, "name": "Anne"}, None):
+            test.send("shop.public.customers", customer, key=1)
+        rows = [row for _, row in test.read("orders-with-customers")]
+        assert [row["customer"] for row in rows] == [None, "Ann", "Anne", None]
+        assert rows[0] == {"id": 7, "total": "9.50", "customer": None}

@@ -128,3 +128,23 @@ def test_waiting_for_an_application_that_does_not_run_times_out():
         app.wait_until_ready("0s")
     with app.test(), ThreadPoolExecutor(1) as thread:
         assert thread.submit(app.wait_until_ready, "0s").result() is None
+
+
+def test_every_kind_of_table_can_be_scanned():
+    app = App("a", address="here")
+    rows = app.table("rows", key=int, value=int)
+    names = app.table("names", key=int, value=str, everywhere=True)
+    counts = app.stream("in", key=int).count()
+    derived = rows.filter(lambda number: number > 1).map(str)
+    joined = rows.left_join(counts, lambda row, count: (row, count))
+    with app.test(partitions=2) as test:
+        for topic, key, value in [("rows", 1, 1), ("rows", 2, 2), ("rows", 3, 3), ("rows", 3, None)]:
+            test.send(topic, value, key=key)
+        test.send("names", "one", key=1)
+        test.send("in", b"", key=2)
+        scans = [dict(each.items()) for each in (rows, names, counts, derived, joined)]
+        assert scans == [{1: 1, 2: 2}, {1: "one"}, {2: 1}, {2: "2"}, {1: (1, None), 2: (2, 1)}]
+        assert sorted(row for number in (0, 1) for row in rows.items(partition=number)) == [(1, 1), (2, 2)]
+        assert (rows.owner(1), rows.owners(), names.owners()) == ("here", ["here"] * 2, ["here"])
+        with pytest.raises(ValueError, match="2 partition"):
+            rows.items(partition=2)

@@ -13,7 +13,7 @@ from streamkeep.streams.engine.columns import Columns, columns_of, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import StatefulOperator
-from streamkeep.streams.engine.reducers import with_error_policy
+from streamkeep.streams.engine.reducers import MismatchError, with_error_policy
 from streamkeep.streams.engine.state.expiry import Expiry
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
@@ -82,9 +82,14 @@ class AggregateTable(StatefulOperator):
     def receive_partials(self, partials: Iterable[Partial]) -> None:
         merge, decode = self._reducer.merge, self.step.key.decode
         updates = []
-        for _, key, _, newest, state in self.canonical_partials(partials):
+        for _, key, records, newest, partial in self.canonical_partials(partials):
+            try:
+                state = merge(self._state(key), partial)
+            except MismatchError as error:
+                self.fail_partial(key, self._reducer.result(partial), newest, records, error)
+                continue
             self._expiry.touch(key, newest)
-            updates.append((decode(key), self._update(key, merge(self._state(key), state)), newest))
+            updates.append((decode(key), self._update(key, state), newest))
         self.emit(columns_of(updates))
 
     def on_time(self, time: int) -> None:

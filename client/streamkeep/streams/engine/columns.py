@@ -21,6 +21,8 @@ class Origin(NamedTuple):
     offsets: Sequence[int]
     keys: Sequence[bytes | None]
     values: Sequence[bytes | None]
+    decode: Callable[[bytes], Any] | None = None
+    """Decodes a value that is in an internal format. None for a source topic."""
 
 
 class Columns(Struct):

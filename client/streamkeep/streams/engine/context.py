@@ -6,16 +6,22 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from streamkeep.dead_letters import TRUNCATED
+from streamkeep.producer.arguments import record_size
 from streamkeep.serializers import SchemaRegistryError
 from streamkeep.streams.codecs import encode_by_type
 from streamkeep.streams.engine.columns import Columns, Headers
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.errors import ProcessingError, StateError
+from streamkeep.streams.exact import PREFIX
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
+from streamkeep_common.limits import KIB, MAX_BATCH_BYTES, MAX_HEADERS_PER_RECORD
+from streamkeep_common.records import FRAME_HEADER_BYTES
 
 _MAX_MESSAGE = 1_000
+_EXCERPT_BYTES = 64 * KIB
 
 
 class Write(NamedTuple):
@@ -46,6 +52,10 @@ class Environment:
     """
     on_skipped: Callable[[str], None]
     metrics: Metrics
+    wall_clock_ms: Callable[[], int]
+    """The clock of wall-clock timers. It equals `now_ms`, except in a test that was given no start time."""
+    max_letter_bytes: int = MAX_BATCH_BYTES
+    """The dead-letter topic's `max_batch_bytes`."""
     seen_keys: dict[Step, dict[bytes, bytes]] = field(default_factory=dict)
     """For each step, the serialized keys that it has recently seen, indexed by a form that equal keys share.
 
@@ -89,9 +99,9 @@ class Context:
             key, value = _encode_or_repr(batch.keys[index]), _encode_or_repr(batch.values[index])
             place = f"a record with key {batch.keys[index]!r}"
         else:
-            (topic, partition), offsets, keys, values = batch.origin
+            (topic, partition), offsets, keys, values, decode = batch.origin
             row = batch.row(index)
-            key, value = keys[row], values[row]
+            key, value = keys[row], _readable(values[row], decode)
             facts |= {"topic": topic, "partition": str(partition), "offset": str(offsets[row])}
             place = f"{topic}-{partition} at offset {offsets[row]}"
         description = f"step '{step}' failed on {place}: {facts['type']}: {facts['message']}"
@@ -103,7 +113,28 @@ class Context:
         if options.dead_letter_topic is not None:
             own = batch.headers[index] if batch.headers else ()
             added = [(f"error.{name}", text.encode(errors="replace")) for name, text in facts.items()]
-            self.write(Write(options.dead_letter_topic, [key], [value], headers=[[*own, *added]]))
+            self._write_letter(options.dead_letter_topic, key, value, own, added)
+
+    def _write_letter(
+        self, topic: str, key: bytes | None, value: bytes | None, own: Headers, added: Headers
+    ) -> None:
+        """Write a dead letter. If it is too large, write an excerpt without the record's own headers."""
+        headers, room = [*own, *added], self.environment.max_letter_bytes - FRAME_HEADER_BYTES
+        if record_size(value, key, tuple(headers)) > room or len(headers) > MAX_HEADERS_PER_RECORD:
+            size = min(_EXCERPT_BYTES, room // 8)
+            key, value = key and key[:size], value and value[:size]
+            headers = [*((name, text and text[:size]) for name, text in added), (TRUNCATED, b"true")]
+        self.write(Write(topic, [key], [value], headers=[headers]))
+
+
+def _readable(data: bytes | None, decode: Callable[[bytes], Any] | None) -> bytes | None:
+    """Convert a value from the tagged form of internal topics to plain JSON, for a dead letter."""
+    if data is None or decode is None or not data.startswith(PREFIX):
+        return data
+    try:
+        return _encode_or_repr(decode(data))
+    except ValueError:
+        return data
 
 
 def _encode_or_repr(value: Any) -> bytes | None:

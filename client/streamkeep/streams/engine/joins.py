@@ -12,12 +12,13 @@ from msgspec import Struct
 from streamkeep.streams.codecs import msgpack_codec, skipping_none
 from streamkeep.streams.engine.columns import Columns, Headers, columns_of
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.state.history import History, Version
 from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.times import END_OF_TIME, NO_TIME
+from streamkeep.user_functions import GENERATOR, check_function
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import MIB
 
@@ -48,6 +49,9 @@ class Join:
     within_ms: int = 0
     grace_ms: int = 0
 
+    def __post_init__(self) -> None:
+        check_function(self.merge, self.kind, GENERATOR)
+
     def keeps_unmatched(self, side: int) -> bool:
         return self.kind == "outer_join" or (self.kind == "left_join" and side == 0)
 
@@ -69,9 +73,11 @@ class GlobalLookup(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
         join, on, codec, read = self.step.config
         tables = self.context.environment.global_tables
-        batch, keys = (batch, batch.keys) if on is None else self.apply(on, batch, batch.values)
+        batch, keys = (batch, batch.keys) if on is None else self.call(on, batch, batch.values)
         find = cache(partial(read, lambda topic, key: tables[topic].get(key)))
         batch, encoded = self.apply(skipping_none(codec.encode), batch, keys)
+        if on is not None:
+            batch, encoded = self.without_failed(batch, encoded, unreadable_keys(codec, encoded))
         _emit_joined(self, join, *self.apply(skipping_none(find), batch, encoded))
 
 
@@ -196,7 +202,7 @@ def _emit_joined(operator: Operator, join: Join, batch: Columns, rows: Sequence[
     if not join.keeps_unmatched(0):
         found = [index for index, row in enumerate(rows) if row is not None]
         batch, rows = batch.take(found), [rows[index] for index in found]
-    batch, values = operator.apply(join.merge, batch, batch.values, rows)
+    batch, values = operator.call(join.merge, batch, batch.values, rows)
     operator.emit(batch.with_values(values))
 
 
@@ -287,7 +293,7 @@ class StreamJoin(StatefulOperator):
         if not any(batch.headers or ()):
             batch.headers = None
         batch, pairs = self.apply(self._decode, batch, batch.values)
-        batch, values = self.apply(lambda pair: self._join.merge(*pair), batch.with_values(pairs), pairs)
+        batch, values = self.call(lambda pair: self._join.merge(*pair), batch.with_values(pairs), pairs)
         self.emit(batch.with_values(values))
 
     def _decode(self, pair: tuple[bytes | None, bytes | None]) -> tuple[Any, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from streamkeep.producer.arguments import record_size
 from streamkeep.streams.codecs import Codec, skipping_none
 from streamkeep.streams.engine.columns import Columns, Origin, columns_of, map_column
 from streamkeep.streams.engine.context import Context
@@ -15,6 +16,13 @@ from streamkeep.streams.engine.step import Role, Step
 from streamkeep.streams.engine.watermarks import Frontier, Watermark
 from streamkeep.streams.exact import UnstorableValueError
 from streamkeep.topic_partition import TopicPartition
+from streamkeep.user_functions import NEEDS_AWAIT, unrun_error
+from streamkeep_common.limits import MAX_BATCH_BYTES
+from streamkeep_common.records import FRAME_HEADER_BYTES
+
+_MAX_RECORD_BYTES = MAX_BATCH_BYTES - FRAME_HEADER_BYTES
+_ROW_OVERHEAD_BYTES = 48
+"""The most that an internal topic adds to the size of a record."""
 
 
 class Operator:
@@ -93,6 +101,40 @@ class Operator:
         """
         return self.without_failed(batch, *map_column(function, *columns))
 
+    def call(
+        self, function: Callable[..., Any], batch: Columns, *columns: Sequence[Any]
+    ) -> tuple[Columns, list[Any]]:
+        """Like `apply`, for a user's function. A record also fails if its result is a coroutine."""
+        return self.without_unrun(*self.apply(function, batch, *columns))
+
+    def without_unrun(
+        self, batch: Columns, results: list[Any], unrun: tuple[type, ...] = NEEDS_AWAIT
+    ) -> tuple[Columns, list[Any]]:
+        """Fail the records whose results have one of the types `unrun`, and return the others."""
+        if not (wrong := {kind for kind in set(map(type, results)) if issubclass(kind, unrun)}):
+            return batch, results
+        errors = {index: unrun_error(each) for index, each in enumerate(results) if type(each) in wrong}
+        return self.without_failed(batch, results, errors)
+
+    def without_oversized(
+        self, batch: Columns, keys: list[Any], overhead: int = 0
+    ) -> tuple[Columns, list[Any]]:
+        """Fail the serialized records that no topic would accept, and return the others with their keys. With
+        errors="stop", the producer's error stops the application instead.
+        """
+        if self.context.environment.options.errors == "stop":
+            return batch, keys
+        largest = sum(max(map(len, filter(None, each)), default=0) for each in (keys, batch.values))
+        if batch.headers is None and largest < _MAX_RECORD_BYTES // 2:
+            return batch, keys
+        headers: Any = batch.headers or [()] * len(batch)
+        errors = {
+            index: ValueError(f"a record of {size} bytes is too large for a topic")
+            for index, size in enumerate(map(record_size, batch.values, keys, headers))
+            if size + overhead > _MAX_RECORD_BYTES
+        }
+        return self.without_failed(batch, keys, errors)
+
     def without_failed(
         self, batch: Columns, results: list[Any], errors: Mapping[int, Exception]
     ) -> tuple[Columns, list[Any]]:
@@ -120,7 +162,7 @@ class Operator:
                 "name its type with key_by(..., key=)"
             )
         if required and codec.name not in ("str", "bytes"):
-            errors |= _unreadable_keys(codec, keys)
+            errors |= unreadable_keys(codec, keys)
             check_equal_keys_have_equal_bytes(self.step, self.context, keys)
         if None in batch.keys:
             for index in (index for index, key in enumerate(batch.keys) if key is None):
@@ -135,17 +177,22 @@ class Operator:
         """Serialize a batch from the step's input number `side`. Return the batch with its values serialized,
         and the serialized keys.
         """
-        source = self.step.inputs[side]
-        if source.role in (Role.SOURCE, Role.TABLE) and batch.origin is not None:
-            # Keep the producer's bytes, so that a later version of the program can decode more fields.
-            values = [batch.origin.values[batch.row(index)] for index in range(len(batch))]
-        else:
-            batch, values = self.apply(skipping_none(source.value.encode_state), batch, batch.values)
+        if (values := self.raw_values(batch, side)) is None:
+            encode = skipping_none(self.step.inputs[side].value.encode_state)
+            batch, values = self.apply(encode, batch, batch.values)
         return self.encode_keys(batch.with_values(values), side)
+
+    def raw_values(self, batch: Columns, side: int) -> list[bytes | None] | None:
+        """Return the values as their producers wrote them, if the input number `side` is a topic. Those bytes
+        are stored, so that a later version of the program can decode more fields.
+        """
+        if self.step.inputs[side].role in (Role.SOURCE, Role.TABLE) and batch.origin is not None:
+            return [batch.origin.values[batch.row(index)] for index in range(len(batch))]
+        return None
 
     def encode_rows(self, batch: Columns) -> list[Row]:
         """Serialize a batch into rows, to be written to a repartition topic or buffered in a store."""
-        batch, keys = self.encode_records(batch)
+        batch, keys = self.without_oversized(*self.encode_records(batch), _ROW_OVERHEAD_BYTES)
         headers = batch.headers or [()] * len(batch)
         return list(zip(keys, batch.values, batch.times, self.watermarks(batch), headers, strict=True))
 
@@ -156,7 +203,9 @@ class Operator:
         if not any(batch.headers or ()):
             batch.headers = None
         if place is not None:
-            batch.origin = Origin(place[0], [place[1]] * len(batch), batch.keys, batch.values)
+            batch.origin = Origin(
+                place[0], [place[1]] * len(batch), batch.keys, batch.values, self.step.value.decode
+            )
         batch, keys = self.apply(self.step.key.decode, batch, batch.keys)
         decode = skipping_none(self.step.value.decode)
         batch, values = self.apply(decode, batch.with_keys(keys), batch.values)
@@ -201,17 +250,22 @@ class StatefulOperator(Operator):
         check_equal_keys_have_equal_bytes(self.step, self.context, (each[1] for each in normalized))
         return normalized
 
+    def fail_partial(self, key: bytes, result: Any, time: int, records: int, error: Exception) -> None:
+        """Apply the error policy to several `records` of a key, of which only an aggregate is left."""
+        self.fail(Columns([self.step.key.decode(key)], [result], [time]), 0, error)
+        self.context.environment.metrics.failed += records - 1
+
     def resume(self) -> None:
         """Rebuild in-memory structures after the store and the event time have been restored."""
 
 
-def _unreadable_keys(codec: Codec, keys: Sequence[bytes | None]) -> dict[int, Exception]:
+def unreadable_keys(codec: Codec, keys: Sequence[bytes | None]) -> dict[int, Exception]:
     """Check that each encoded key decodes as the declared key type, and return the errors by index.
 
     The JSON encoder accepts a key of any type. If a key of the wrong type were stored, its task would fail at
     every restart.
     """
-    distinct = list(set(keys) - {None})
+    distinct = [] if codec.name in ("str", "bytes") else list(set(keys) - {None})
     reasons = {distinct[index]: error for index, error in map_column(codec.decode, distinct)[1].items()}
     return {
         index: TypeError(f"the key {key!r} is not of the type declared with key=: {reasons[key]}")

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from types import CoroutineType, GeneratorType
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
@@ -20,7 +21,9 @@ from streamkeep.streams.engine.step import Step
 from streamkeep.streams.errors import StateError
 from streamkeep.streams.exact import UnstorableValueError, identical
 from streamkeep.streams.process import Process
+from streamkeep.streams.shapes import is_record
 from streamkeep.streams.times import END_OF_TIME
+from streamkeep.user_functions import NEEDS_AWAIT, unrun_error
 
 S = TypeVar("S")
 
@@ -42,6 +45,7 @@ class Stored(Struct, Generic[S], omit_defaults=True):
 
     state: S
     wake: int | None
+    """The time of the timer, which is negated for the wall clock. A new field would stop earlier releases."""
     after_end: bool = False
     """Whether the instance's timer was set by a timer callback that ran at the end of the input.
 
@@ -67,6 +71,9 @@ class ProcessOperator(StatefulOperator):
         self._attributes = {*vars(self._initial), *Process.__annotations__}
         self._instances: dict[bytes, Instance] = {}
         self._timers = Timers()
+        self.wall_timers = Timers()
+        # A result can be a copy of the instance, and `deepcopy` would copy the object of a bound method.
+        self._wall_clock_ms: Callable[[], int] = lambda: context.environment.wall_clock_ms()  # noqa: PLW0108
         self._expiry = Expiry(step.config.expire_after_ms)
         self._after_end: set[bytes] = set()
         self._results: list[tuple[Any, Any, int, int]] = []
@@ -75,7 +82,7 @@ class ProcessOperator(StatefulOperator):
 
     def resume(self) -> None:
         for key, stored in self.store.committed_items():
-            self._timers.set(key, stored.wake)
+            self._schedule(key, stored.wake)
             self._expiry.restore(key, stored.active)
             if stored.after_end:
                 self._after_end.add(key)
@@ -97,8 +104,18 @@ class ProcessOperator(StatefulOperator):
         for _, key in self._expiry.pop_due(time):
             self._expire(key)
 
+    def on_wall_clock(self) -> None:
+        """Fire the wall-clock timers that are due."""
+        now_ms = self._wall_clock_ms()
+        for _, key in list(self.wall_timers.pop_due(now_ms)):
+            self._after_end.discard(key)
+            self._fire(key, now_ms, self.frontier.time, checked=self._skips_errors)
+            self._schedule(key, _stored_wake(self._instances[key]))
+        self._emit()
+
     def finish(self) -> None:
-        """Fire the pending timers at the end of the input."""
+        """At the end of the input, fire all event-time timers, and the wall-clock timers that are due."""
+        self.on_wall_clock()
         # Timers that the callbacks set do not fire, or a repeating timer would never end. Later calls, even
         # in another process, skip them too, until event time reaches them or their key gets a record.
         due = []
@@ -118,7 +135,9 @@ class ProcessOperator(StatefulOperator):
             if not vars(instance).keys() <= self._attributes:
                 self._check_attributes(instance)
             is_initial = instance.wake_ms is None and identical(instance, self._initial)
-            stored = Stored(instance, instance.wake_ms, key in self._after_end, self._expiry.active(key))
+            stored = Stored(
+                instance, _stored_wake(instance), key in self._after_end, self._expiry.active(key)
+            )
             self.store.put(key, None if is_initial else stored)
             if is_initial:
                 self._expiry.forget(key)
@@ -139,16 +158,27 @@ class ProcessOperator(StatefulOperator):
         return self._instances[key]
 
     def _adopt(self, key: bytes, stored: Stored[Instance]) -> None:
-        stored.state.key, stored.state.wake_ms = self.step.key.decode(key), stored.wake
-        self._instances[key] = stored.state
+        instance = self._instances[key] = stored.state
+        instance.key, instance._wall_clock_ms = self.step.key.decode(key), self._wall_clock_ms
+        instance.wake_ms = stored.wake and abs(stored.wake)
+        instance._wakes_by_wall_clock = (stored.wake or 0) < 0
+
+    def _schedule(self, key: bytes, wake: int | None) -> None:
+        """Replace the key's timer. `wake` has the form of `Stored.wake`."""
+        if wake is not None and wake < 0:
+            self._timers.set(key, None)
+            self.wall_timers.set(key, -wake)
+        else:
+            self._timers.set(key, wake)
+            self.wall_timers.set(key, None)
 
     def _save(self, key: bytes) -> bytes:
         instance = self._instance(key)
-        return self._codec.encode_state(Stored(instance, instance.wake_ms))
+        return self._codec.encode_state(Stored(instance, _stored_wake(instance)))
 
     def _expire(self, key: bytes) -> None:
         self._adopt(key, Stored(self._class(), None))
-        self._timers.set(key, None)
+        self._schedule(key, None)
         self._after_end.discard(key)
         self._expiry.forget(key)
 
@@ -164,9 +194,9 @@ class ProcessOperator(StatefulOperator):
             if (error := self._call(key, value, time, watermark, checked=checked)) is not None:
                 self._fail(batch, index, error)
             # A record that is out of order can set a timer that is already due.
-            while (due := instances[key].wake_ms) is not None and due <= watermark:
+            while (due := _stored_wake(instances[key])) is not None and 0 <= due <= watermark:
                 self._fire(key, due, watermark, checked=checked)
-            self._timers.set(key, due)
+            self._schedule(key, due)
 
     def _handle_with_rollback(self, batch: Columns, keys: Sequence[bytes]) -> None:
         """Process a batch, then check once that the resulting state can be stored. If not, undo the batch and
@@ -195,7 +225,7 @@ class ProcessOperator(StatefulOperator):
         With `checked`, a timer callback that leaves the key's state unserializable is undone.
         """
         deadline = self._expiry.deadline(key)
-        while (due := self._instance(key).wake_ms) is not None and due <= min(watermark, deadline):
+        while (due := _stored_wake(self._instance(key))) is not None and 0 <= due <= min(watermark, deadline):
             self._fire(key, due, due, checked=checked)
         if deadline <= watermark:
             self._expire(key)
@@ -206,12 +236,12 @@ class ProcessOperator(StatefulOperator):
                 continue  # The key expires first, and its timer with it.
             self._after_end.discard(key)
             self._fire(key, due, due, checked=self._skips_errors)
-            self._timers.set(key, self._instances[key].wake_ms)
+            self._schedule(key, _stored_wake(self._instances[key]))
         self._emit()
 
     def _fire(self, key: bytes, due: int, watermark: int, *, checked: bool) -> None:
         instance = self._instance(key)
-        instance.wake_ms = None
+        instance.wake_ms, instance._wakes_by_wall_clock = None, False
         if (error := self._call(key, _TIMER, due, watermark, checked=checked)) is not None:
             self._fail(Columns([instance.key], [self._instances[key]], [due]), 0, error)
 
@@ -225,8 +255,11 @@ class ProcessOperator(StatefulOperator):
         saved = self._save(key) if checked else None
         results, failure = [], None
         try:
-            for each in (instance.on_timer() if value is _TIMER else instance.on_record(value)) or ():
-                results.append((instance.key, snapshot(each), time, watermark))  # noqa: PERF401 - faster
+            returned = instance.on_timer() if value is _TIMER else instance.on_record(value)
+            for each in returned if type(returned) is GeneratorType else _as_results(returned):
+                if type(each) is CoroutineType:
+                    raise unrun_error(each)
+                results.append((instance.key, snapshot(each), time, watermark))
         except Exception as error:
             results, failure = [], error
         if saved is not None:
@@ -253,3 +286,24 @@ class ProcessOperator(StatefulOperator):
         for failure in failures:
             self.fail(*failure)
         self.emit(columns_of(results))
+
+
+def _stored_wake(instance: Instance) -> int | None:
+    wake_ms = instance.wake_ms
+    return -wake_ms if wake_ms is not None and instance._wakes_by_wall_clock else wake_ms
+
+
+def _as_results(returned: Any) -> Iterable[Any]:
+    """Return the results of a callback that is no generator. Raises TypeError if it has returned a single
+    value, whose keys, characters or fields would otherwise become records.
+    """
+    if returned is None or returned is False:
+        return ()
+    if isinstance(returned, NEEDS_AWAIT):
+        raise unrun_error(returned)
+    is_single = isinstance(returned, str | bytes | bytearray | Mapping) or is_record(type(returned))
+    if is_single or not isinstance(returned, Iterable):
+        raise TypeError(
+            f"the method returned a {type(returned).__name__}; yield each result, or return a list of them"
+        )
+    return returned

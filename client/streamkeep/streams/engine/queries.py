@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, TypeVar
 
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.task import Task
 from streamkeep.streams.windows import Window
+from streamkeep_common.partitioning import positive_murmur2
 
 T = TypeVar("T")
 
@@ -29,7 +30,7 @@ class Queries(ABC):
                     return data
             return None
 
-        return self.query(topic, find)
+        return self.query(topic, key, find)
 
     def windows(self, topic: str, key: bytes, start: int, end: int) -> list[Window[Any]]:
         """Return the stored window results of a key that overlap the time range from `start` to `end`.
@@ -40,10 +41,57 @@ class Queries(ABC):
             stores = (task.retained[topic] for task in tasks if topic in task.retained)
             return [window for store in stores for window in store.overlapping(key, start, end)] or None
 
-        return self.query(topic, find) or []
+        return self.query(topic, key, find) or []
+
+    def rows(self, topics: Sequence[str], partition: int | None) -> dict[str, dict[bytes, bytes]]:
+        """Return a copy of this process's stores of these topics, all as of one commit. With a `partition`,
+        copy only the stores of that task.
+        """
+        if partition is not None and partition not in range(count := self._partitions_of(topics[0])):
+            raise ValueError(f"the table has {count} partition(s), and none with the number {partition!r}")
+
+        def copy(tasks: Collection[Task]) -> dict[str, dict[bytes, bytes]]:
+            chosen = (task.context for task in tasks if partition in (None, task.context.partition))
+            copies: dict[str, dict[bytes, bytes]] = {topic: {} for topic in topics}
+            for backends in (self.global_tables, *(each.backends for each in chosen)):
+                for topic in copies.keys() & backends.keys():
+                    # Another thread updates a global table, and only copying a whole dict is atomic.
+                    backend = backends[topic]
+                    copies[topic].update(backend if isinstance(backend, dict) else backend.items())
+            return copies
+
+        return self.scan(topics, partition, copy)
+
+    def owner(self, topic: str, key: bytes) -> str:
+        return self.addresses(topic, [self.partition_of(topic, key)])[0]
+
+    def owners(self, topic: str) -> list[str]:
+        return self.addresses(topic, range(self._partitions_of(topic)))
+
+    def partition_of(self, topic: str, key: bytes) -> int:
+        return positive_murmur2(key) % self._partitions_of(topic)
+
+    def _partitions_of(self, topic: str) -> int:
+        count = self.partition_count(topic)
+        return 1 if topic in self.global_tables else count
 
     @abstractmethod
-    def query(self, topic: str, find: Callable[[Collection[Task]], T | None], /) -> T | None:
+    def partition_count(self, topic: str, /) -> int: ...
+
+    @abstractmethod
+    def addresses(self, topic: str, partitions: Sequence[int], /) -> list[str]:
+        """Return the addresses of the processes that have these partitions of the store `topic`."""
+
+    @abstractmethod
+    def scan(
+        self, topics: Sequence[str], partition: int | None, copy: Callable[[Collection[Task]], T], /
+    ) -> T:
+        """Wait until the stores of `topics` are complete, and return the result of `copy` for this process's
+        tasks. Raises NotOwnerError if a `partition` is given whose task runs elsewhere.
+        """
+
+    @abstractmethod
+    def query(self, topic: str, key: bytes, find: Callable[[Collection[Task]], T | None], /) -> T | None:
         """Call the lookup function `find` on this process's tasks. Return its result, or None if it finds
         nothing.
 

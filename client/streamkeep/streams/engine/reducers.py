@@ -5,9 +5,11 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import timedelta
+from decimal import Decimal
 from functools import reduce
 from math import inf, isfinite
-from types import GenericAlias
+from types import CoroutineType, GenericAlias
 from typing import Any, get_origin
 
 from streamkeep.streams.aggregates import Aggregate
@@ -16,8 +18,10 @@ from streamkeep.streams.engine.columns import Columns, picker
 from streamkeep.streams.engine.state.snapshots import snapshot
 from streamkeep.streams.errors import ProcessingError
 from streamkeep.streams.exact import UnstorableValueError
+from streamkeep.streams.json_types import without_numpy
 from streamkeep.streams.options import Options
 from streamkeep.streams.windows import WindowSpec
+from streamkeep.user_functions import NEEDS_AWAIT, check_function, unrun_error
 
 Fail = Callable[[Columns, int, Exception], None]
 
@@ -28,6 +32,16 @@ _REJECTED_INFINITIES = {"least": (-inf,), "most": (inf,)}
 
 The opposite infinity is allowed, because any finite value replaces it.
 """
+
+_COMPARING = ("total", "least", "most")
+"""The aggregates that add or compare their inputs, and so cannot mix all types."""
+_NUMBERS = (int, float)
+_ALWAYS_KNOWN = frozenset({int, bool, str})
+_SCALARS = _ALWAYS_KNOWN | {float, type(None)}
+
+
+class MismatchError(TypeError):
+    """Raised when two states of an `agg` cannot be merged, as when one has a number and the other text."""
 
 
 class Reducer(ABC):
@@ -42,6 +56,8 @@ class Reducer(ABC):
     result_type: Any
     traits: tuple[str, ...] = ()
     can_merge = True
+    can_mismatch = False
+    """Whether `merge` can raise MismatchError."""
 
     @abstractmethod
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail, /) -> Any:
@@ -56,6 +72,10 @@ class Reducer(ABC):
 
     def result(self, state: Any) -> Any:
         return state
+
+    def is_regular(self, _state: Any, /) -> bool:
+        """Return whether a state has the expected types, so that it merges with every other regular state."""
+        return True
 
     def copy(self, state: Any) -> Any:
         """Return a copy of the state that later calls to `add` on the original do not affect."""
@@ -103,6 +123,10 @@ class FoldReducer(Reducer):
         merge: Callable[[Any, Any], Any] | None,
         state_type: Any,
     ) -> None:
+        check_function(start, "start")
+        check_function(add, "add")
+        if merge is not None:
+            check_function(merge, "merge=")
         self._start, self._add, self._merge = start, add, merge
         self.can_merge = merge is not None
         # `start=int` only means "start at zero". It does not fix the type, since floats may be added.
@@ -112,7 +136,10 @@ class FoldReducer(Reducer):
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail) -> Any:
         for index in indexes:
             try:
-                state = self._add(self._start() if state is None else state, batch.values[index])
+                added = self._add(self._start() if state is None else state, batch.values[index])
+                if type(added) is CoroutineType:
+                    raise unrun_error(added)
+                state = added
             except Exception as error:
                 fail(batch, index, error)
         return state
@@ -122,7 +149,11 @@ class FoldReducer(Reducer):
         try:
             return self._merge(self._start() if state is None else state, other)
         except Exception as error:
-            raise _merge_failure(error) from error
+            raise ProcessingError(
+                f"two partial aggregates of one key cannot be merged: {type(error).__name__}: {error}",
+                advice="This error cannot be skipped, because a partial aggregate covers many records. Fix "
+                "the program, or reset the step.",
+            ) from error
 
     def result(self, state: Any) -> Any:
         return snapshot(state)
@@ -152,9 +183,17 @@ class AggReducer(Reducer):
         names = sorted(aggregates)
         self._aggregates = [aggregates[name] for name in names]
         self._results = [(name, each.result, names.index(name)) for name, each in aggregates.items()]
-        types = (
-            each.state_type(each.input_type or (Any if each.of else value_type)) for each in self._aggregates
-        )
+        for name, each in aggregates.items():
+            if each.of is not None:
+                check_function(each.of, f"the aggregate '{name}'")
+        inputs = [each.input_type or (Any if each.of else value_type) for each in self._aggregates]
+        self._expected = [
+            (position, _expected_classes(kind))
+            for position, (each, kind) in enumerate(zip(self._aggregates, inputs, strict=True))
+            if each.kind in _COMPARING
+        ]
+        self.can_mismatch = bool(self._expected)
+        types = (each.state_type(kind) for each, kind in zip(self._aggregates, inputs, strict=True))
         self.state_type = GenericAlias(tuple, tuple(each if each is Any else each | None for each in types))
         self.traits = ("aggregates " + ", ".join(f"{name}={aggregates[name].kind}" for name in names),)
 
@@ -179,8 +218,14 @@ class AggReducer(Reducer):
                 right if left is None else left if right is None else each.merge(left, right)
                 for each, left, right in zip(self._aggregates, state, other, strict=True)
             )
-        except TypeError as error:
-            raise _merge_failure(error) from error
+        except Exception as error:
+            raise MismatchError(f"the value does not fit the key's earlier values: {error}") from error
+
+    def is_regular(self, state: Any) -> bool:
+        return state is None or all(
+            state[position] is None or isinstance(state[position], kinds)
+            for position, kinds in self._expected
+        )
 
     def result(self, state: Any) -> dict[str, Any]:
         return {name: result(state[position]) for name, result, position in self._results}
@@ -193,6 +238,7 @@ class CheckedReducer(Reducer):
 
     def __init__(self, reducer: Reducer) -> None:
         self._reducer = reducer
+        self.can_mismatch = reducer.can_mismatch
         self._encode_state = json_codec(reducer.state_type).encode_state
 
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail) -> Any:
@@ -227,16 +273,18 @@ def with_error_policy(reducer: Reducer, options: Options) -> Reducer:
     )
 
 
-def _merge_failure(error: Exception) -> ProcessingError:
-    return ProcessingError(
-        f"two partial aggregates of one key cannot be merged: {type(error).__name__}: {error}",
-        advice="This error cannot be skipped, because a partial aggregate covers many records. Fix the "
-        "program, or reset the step.",
-    )
+def _expected_classes(kind: Any) -> tuple[type, ...]:
+    """Return the classes that the inputs of an aggregate should have, given their declared type."""
+    return (kind,) if kind in (str, bytes, Decimal, timedelta) else _NUMBERS
 
 
 def _summarize(aggregate: Aggregate[Any], values: Sequence[Any], times: Sequence[int]) -> Any:
     inputs = values if aggregate.of is None else [aggregate.of(value) for value in values]
+    kinds = set(map(type, inputs))
+    if kinds <= _ALWAYS_KNOWN:
+        return aggregate.summarize(inputs, times)
+    if not kinds <= _SCALARS:
+        inputs = list(map(_usable_input, inputs))
     known = [index for index, each in enumerate(inputs) if each is not None and each == each]  # noqa: PLR0124 - NaN
     if len(known) < len(inputs):
         pick = picker(known)
@@ -245,6 +293,12 @@ def _summarize(aggregate: Aggregate[Any], values: Sequence[Any], times: Sequence
     if type(summary) is not int and not (type(summary) is float and isfinite(summary)):
         _check_finite(aggregate.kind, inputs)
     return summary
+
+
+def _usable_input(value: Any) -> Any:
+    if isinstance(value, NEEDS_AWAIT):
+        raise unrun_error(value)
+    return without_numpy(value)  # A sum of NumPy's integers would wrap around.
 
 
 def _check_finite(kind: str, inputs: Sequence[Any]) -> None:

@@ -19,13 +19,15 @@ from streamkeep.streams.engine.messages import (
     encode_message,
 )
 from streamkeep.streams.engine.operator import Operator
-from streamkeep.streams.engine.reducers import Aggregation, with_error_policy
+from streamkeep.streams.engine.reducers import Aggregation, Fail, MismatchError, with_error_policy
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
 from streamkeep.streams.engine.windows.windowing import assign_windows, once_per_record
+from streamkeep.streams.errors import StateError
 from streamkeep_common.partitioning import KeyHashes
 
 _HASHES = KeyHashes()
+_MAX_IRREGULAR_KEYS = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +93,9 @@ class CombiningSender(Sender):
     at each commit.
 
     A pre-aggregated result cannot express a deletion. If the user's aggregation function deletes a key's
-    state by returning None, that key's records since the last commit are therefore sent individually.
+    state by returning None, that key's records since the last commit are therefore sent individually. So
+    are those of a key with a value of an unexpected type, because the error policy applies to single records,
+    and only the reader knows which of them fit the key's state.
     """
 
     def __init__(self, step: Step, context: Context) -> None:
@@ -100,15 +104,19 @@ class CombiningSender(Sender):
         reducer = self._aggregation.reducer.reporting_deletes(self._note_delete)
         self._reducer = with_error_policy(reducer, context.environment.options)
         self._can_delete = reducer is not self._aggregation.reducer
-        self._has_deleted = False
+        self._can_mismatch = reducer.can_mismatch and context.environment.options.errors != "stop"
+        self._needs_records = False
+        """Whether the last call of the reducer has deleted the state or met an unexpected type."""
         self._states = step.config.states_codec()
         self._partials: dict[tuple[int, bytes], tuple[int, int, Any]] = {}
-        self._deleted: set[bytes] = set()
+        self._singly: set[bytes] = set()
+        """The keys whose records are sent individually at the next commit."""
+        self._irregular: set[bytes] = set()
+        """The keys that have had an unexpected type, which may have become their state."""
         self._batches: list[tuple[Columns, list[bytes], set[int]]] = []
         """The input batches since the last commit, with their encoded keys and the indexes of late or failed
         records.
         """
-        # If one of a key's records deletes its state, its records are sent instead of a partial aggregate.
 
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
@@ -120,25 +128,53 @@ class CombiningSender(Sender):
             groups, late = assign_windows(window, keys, batch.times, self.watermarks(batch))
             self.context.environment.metrics.late += len(late)
             dropped.update(late)
-        if self._can_delete:
+        if self._can_delete or self._can_mismatch:
             self._batches.append((batch, keys, dropped))
         add, fail, time_at = self._reducer.add, once_per_record(self.fail, dropped), batch.times.__getitem__
+        fail = self._leaving_mismatches(fail) if self._can_mismatch else fail
         for group, indexes in groups.items():
             records, newest, state = self._partials.get(group, (0, 0, None))
             state = add(state, batch, indexes, fail)
             self._partials[group] = records + len(indexes), max(newest, *map(time_at, indexes)), state
-            if self._has_deleted:
-                self._deleted.add(group[1])
-                self._has_deleted = False
+            if self._can_mismatch:
+                self._check_types(group[1], state, batch.values[indexes[0]])
+            if self._needs_records:
+                self._singly.add(group[1])
+                self._needs_records = False
 
     def _note_delete(self) -> None:
-        self._has_deleted = True
+        self._needs_records = True
 
-    def _send_records_of_deleted_keys(self) -> None:
+    def _leaving_mismatches(self, fail: Fail) -> Fail:
+        """Wrap `fail` so that the reader judges the records that do not fit a partial aggregate."""
+
+        def report(batch: Columns, index: int, error: Exception) -> None:
+            if isinstance(error, MismatchError) and self._can_send(batch.values[index]):
+                self._needs_records = True
+            else:
+                fail(batch, index, error)
+
+        return report
+
+    def _check_types(self, key: bytes, state: Any, sample: Any) -> None:
+        is_regular = self._aggregation.reducer.is_regular(state)
+        if (key in self._irregular or not is_regular) and self._can_send(sample):
+            self._needs_records = True
+            if len(self._irregular) >= _MAX_IRREGULAR_KEYS:
+                self._irregular.clear()
+            self._irregular.add(key)
+
+    def _can_send(self, value: Any) -> bool:
+        """Return whether a value can be serialized. Combined values need not have a declared type."""
+        try:
+            self.step.value.encode_state(value)
+        except (StateError, TypeError, ValueError):
+            return False
+        return True
+
+    def _send_records(self) -> None:
         for batch, keys, dropped in self._batches:
-            wanted = [
-                index for index, key in enumerate(keys) if key in self._deleted and index not in dropped
-            ]
+            wanted = [index for index, key in enumerate(keys) if key in self._singly and index not in dropped]
             part, encoded = self.encode_records(batch.take(wanted))
             headers = part.headers or [()] * len(part)
             # The records keep the watermarks that they arrived with, although time has moved on since.
@@ -149,12 +185,12 @@ class CombiningSender(Sender):
         self._write(RecordChunk)
 
     def flush(self) -> None:
-        if self._deleted:
-            self._send_records_of_deleted_keys()
+        if self._singly:
+            self._send_records()
         for group, partial in self._partials.items():
-            if partial[2] is not None and group[1] not in self._deleted:
+            if partial[2] is not None and group[1] not in self._singly:
                 self._rows[_HASHES[group[1]] % self._partitions].append(group + partial)
-        self._partials, self._deleted, self._batches = {}, set(), []
+        self._partials, self._singly, self._batches = {}, set(), []
         super().flush()
 
     def _chunk(self, rows: list[Any]) -> Message:

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import chain, compress, repeat
 from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
 from streamkeep.streams.codecs import skipping_none
-from streamkeep.streams.engine.columns import Columns
-from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.columns import Columns, group_indexes
+from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.operator import Operator
+from streamkeep.streams.engine.step import Role, Step
+from streamkeep.user_functions import UNRUN
+from streamkeep_common.topics import check_topic_name
 
 K = TypeVar("K")
 V = TypeVar("V")
+
+_BOOL = frozenset({bool})
 
 
 class Record(Struct, Generic[K, V]):
@@ -28,19 +33,22 @@ class Record(Struct, Generic[K, V]):
 
 class Map(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
-        batch, values = self.apply(self.step.config, batch, batch.values)
+        batch, values = self.call(self.step.config, batch, batch.values)
         self.emit(batch.with_values(values))
 
 
 class KeyBy(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
-        batch, keys = self.apply(self.step.config, batch, batch.values)
+        batch, keys = self.call(self.step.config, batch, batch.values)
         self.emit(batch.with_keys(keys))
 
 
 class Filter(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
         batch, verdicts = self.apply(self.step.config, batch, batch.values)
+        if not _BOOL.issuperset(map(type, verdicts)):
+            batch, verdicts = self.without_unrun(batch, verdicts, UNRUN)
+            batch, verdicts = self.apply(bool, batch, verdicts)
         self.emit(batch.take(list(compress(range(len(batch)), verdicts))))
 
 
@@ -49,7 +57,8 @@ class FlatMap(Operator):
         function = self.step.config
         batch, lists = self.apply(lambda value: list(function(value)), batch, batch.values)
         indexes = list(chain.from_iterable(map(repeat, range(len(batch)), map(len, lists))))
-        self.emit(batch.take(indexes).with_values(list(chain.from_iterable(lists))))
+        batch, values = self.without_unrun(batch.take(indexes), list(chain.from_iterable(lists)))
+        self.emit(batch.with_values(values))
 
 
 class Records(Operator):
@@ -73,7 +82,7 @@ class MapAsync(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
         function, concurrency = self.step.config
         outcome = self.context.environment.map_async(function, batch.values, concurrency)
-        batch, values = self.without_failed(batch, *outcome)
+        batch, values = self.without_unrun(*self.without_failed(batch, *outcome))
         self.emit(batch.with_values(values))
 
 
@@ -86,10 +95,14 @@ class MapBatches(Operator):
             values = self._call(batch.values)
         except Exception:
             batch, values = self.apply(lambda value: self._call([value])[0], batch, batch.values)
+        batch, values = self.without_unrun(batch, values)
         self.emit(batch.with_values(values))
 
     def _call(self, values: Sequence[Any]) -> list[Any]:
-        results = list(self.step.config(list(values)))
+        returned = self.step.config(list(values))
+        if isinstance(returned, str | bytes | Mapping | set | frozenset):
+            raise TypeError(f"the function must return a list of results, not a {type(returned).__name__}")
+        results = list(returned)
         if len(results) != len(values):
             raise ValueError(f"the function returned {len(results)} results for {len(values)} values")
         return results
@@ -99,14 +112,45 @@ class Sink(Operator):
     """Serializes records and writes them to the output topic `step.topic`."""
 
     def receive(self, batch: Columns, _side: int) -> None:
+        self._write(self.step.topic, batch)
+
+    def _write(self, topic: str, batch: Columns) -> None:
         if batch.keys.count(None) < len(batch):
             batch, keys = self.encode_keys(batch, required=False)
             batch = batch.with_keys(keys)
         batch, values = self.apply(skipping_none(self.step.value.encode), batch, batch.values)
-        if not values:
+        batch, _ = self.without_oversized(batch.with_values(values), list(batch.keys))
+        if not batch.values:
             return
         # A window that the end of the input closes may end in the future. Brokers refuse such timestamps.
         times, now_ms = batch.times, self.context.environment.now_ms()
         if max(times) > self.context.environment.latest_time():
             times = [min(time, now_ms) for time in times]
-        self.context.write(Write(self.step.topic, batch.keys, values, times, batch.headers))
+        self.context.write(Write(topic, batch.keys, batch.values, times, batch.headers))
+
+
+class RoutingSink(Sink):
+    """Writes each record to the topic that the user's function returns for its value."""
+
+    def __init__(self, step: Step, context: Context) -> None:
+        super().__init__(step, context)
+        environment = context.environment
+        self._reserved = {
+            *(each.topic for each in environment.partitions if each.role is not Role.SINK),
+            *environment.global_tables,
+            *environment.options.own_topics,
+        }
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        batch, topics = self.call(self.step.config, batch, batch.values)
+        batch, topics = self.apply(self._checked, batch, topics)
+        for topic, indexes in group_indexes(topics).items():
+            self._write(topic, batch.take(indexes))
+
+    def _checked(self, topic: object) -> str:
+        if not isinstance(topic, str):
+            raise TypeError(f"the function must return the name of a topic, not {topic!r}")
+        check_topic_name(topic)
+        if topic in self._reserved or topic.startswith("__"):
+            raise ValueError(f"topic '{topic}' is an input of the application, or is internal")
+        return str.__str__(topic)  # It may be a member of an enum.

@@ -29,6 +29,8 @@ class Role(Enum):
     """A stream-table join."""
     STREAM_JOIN = auto()
     TABLE_JOIN = auto()
+    FOREIGN_KEY = auto()
+    """One of the three stateful steps of a foreign-key join."""
     RETAIN = auto()
     """A step that stores window results so that they can be queried."""
     SEND = auto()
@@ -38,7 +40,8 @@ class Role(Enum):
 
 
 TIMED = frozenset({Role.WINDOW, Role.PROCESS, Role.ORDER, Role.LOOKUP, Role.STREAM_JOIN, Role.RETAIN})
-STATEFUL = TIMED | {Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN}
+TABLES = frozenset({Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN, Role.FOREIGN_KEY})
+STATEFUL = TIMED | TABLES
 READING = frozenset({Role.SOURCE, Role.RECEIVE})
 
 
@@ -61,7 +64,9 @@ class Step:
     config: Any = None
     """The operator's configuration, such as the user's function or an `Aggregation`."""
     topic: str = ""
-    """The topic that the step reads or writes or, for a stateful step, its changelog topic."""
+    """The topic that the step reads or writes or, for a stateful step, its changelog topic. It is empty
+    for an output whose topic a function chooses.
+    """
     traits: tuple[str, ...] = ()
     """Descriptions of the step's stored state, such as "grace 5s".
 

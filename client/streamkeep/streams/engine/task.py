@@ -13,6 +13,7 @@ from streamkeep.streams.engine.context import Context, Environment, Write
 from streamkeep.streams.engine.inputs import Input, Source
 from streamkeep.streams.engine.joins import TableLookup
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
+from streamkeep.streams.engine.processes import ProcessOperator
 from streamkeep.streams.engine.state.store import Backend, Changes
 from streamkeep.streams.engine.stateless import MapAsync, MapBatches
 from streamkeep.streams.engine.step import READING, STATEFUL, Role, Step
@@ -114,6 +115,7 @@ class Task:
         self.retained = {
             each.step.topic: each for each in self._stateful if isinstance(each, RetainedWindows)
         }
+        self.processes = [each for each in self._stateful if isinstance(each, ProcessOperator)]
         self._interleaves = any(step.role in (Role.MERGE, Role.TABLE_JOIN) for step in spec.steps)
         for step in (each for each in spec.steps if each.operator in (MapAsync, MapBatches)):
             feeding = set(step.upstream(within_task=True))
@@ -147,6 +149,10 @@ class Task:
             # Joins with a stream need only that the table is not behind, so batches can stay whole.
             min(ready, key=lambda each: each.span()[0 if each.step.is_table else 1]).process(END_OF_TIME)
         return True
+
+    def fire_wall_timers(self) -> None:
+        for each in self.processes:
+            each.on_wall_clock()
 
     def finish(self, step: Step) -> None:
         """Make a step's operator emit the results that are still waiting for event time, such as open

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
@@ -26,6 +26,7 @@ from streamkeep.streams.topology.layout import Layout, external_topics
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import TopicExistsError, UnknownTopicError, raise_if_error
+from streamkeep_common.limits import MAX_BATCH_BYTES
 from streamkeep_common.seams.clock import Clock
 from streamkeep_proto.v1.coordinator_pb2 import NewTopic
 
@@ -77,9 +78,8 @@ class RetentionWarnings:
     def __init__(self) -> None:
         self._limits_ms: dict[str, int] = {}
 
-    async def load(self, admin: Admin, layout: Layout) -> None:
-        outputs = (step.topic for step in layout.graph.steps if step.role is Role.SINK)
-        self._limits_ms = await _retentions_ms(admin, outputs)
+    async def load(self, admin: Admin, topics: Iterable[str]) -> None:
+        self._limits_ms |= await _retentions_ms(admin, topics)
 
     def check(self, write: Write, now_ms: int) -> None:
         limit_ms = self._limits_ms.get(write.topic)
@@ -90,6 +90,28 @@ class RetentionWarnings:
                 "minutes; to keep them, set the topic's 'retention_ms' to -1",
                 write.topic,
             )
+
+
+class ChosenTopics:
+    """Creates the output topics that a function chooses, when their first records are written."""
+
+    def __init__(
+        self, admin: Admin, layout: Layout, known: Iterable[str], retention: RetentionWarnings
+    ) -> None:
+        self._admin = admin
+        self._layout = layout
+        self._known = set(known)
+        self._retention = retention
+
+    async def ensure(self, topic: str) -> None:
+        if topic in self._known:
+            return
+        if not await _partition_counts(self._admin, [topic]):
+            settings = await _output_topic_settings(self._admin, self._layout)
+            count = max(each for step, each in self._layout.partitions.items() if step.role is Role.SINK)
+            await _create(self._admin, [NewTopic(name=topic, partitions=count, settings=settings)])
+        await self._retention.load(self._admin, [topic])
+        self._known.add(topic)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +125,9 @@ class Deployment:
     layout: Layout
     registry: Registry
     client_id: str
-    retention: RetentionWarnings = field(default_factory=RetentionWarnings)
+    retention: RetentionWarnings
+    chosen_topics: ChosenTopics
+    max_letter_bytes: int
 
     async def check_members(self, clock: Clock) -> None:
         """Raise TopologyError if a member of the consumer group runs an incompatible program."""
@@ -145,21 +169,45 @@ async def deploy(client: Client, graph: Graph, options: Options, *, to_end: bool
     current.keys_as_written = await _choose_key_bytes(
         client, graph, existing, as_written=current.keys_as_written
     )
-    deployment = Deployment(layout, registry, current.fingerprint + ("-to-end" if to_end else ""))
+    for stored_json in filter(None, (step.value.stored for step in graph.steps)):
+        stored_json.prefers_plain = current.prefers_plain_values
+    client_id, retention = current.fingerprint + ("-to-end" if to_end else ""), RetentionWarnings()
+    chosen, letter_bytes = (
+        ChosenTopics(admin, layout, named, retention),
+        await _letter_bytes(admin, options, existing),
+    )
+    deployment = Deployment(layout, registry, client_id, retention, chosen, letter_bytes)
     await deployment.check_members(client.clock)
-    wanted = await _written_topics(admin, layout) | others
+    await _create_missing(admin, layout, await _written_topics(admin, layout) | others, existing)
+    if current != stored:
+        await registry.record(current)
+    await retention.load(admin, sorted(written))
+    return deployment
+
+
+async def _letter_bytes(admin: Admin, options: Options, existing: Container[str]) -> int:
+    """Return the size limit of the dead-letter topic."""
+    topic = options.dead_letter_topic
+    if topic is None or topic not in existing:
+        return MAX_BATCH_BYTES
+    return int((await admin.describe_topic_settings(topic))["max_batch_bytes"].value)
+
+
+async def _create_missing(
+    admin: Admin, layout: Layout, wanted: Mapping[str, dict[str, str]], existing: Container[str]
+) -> None:
     missing = [
         NewTopic(name=name, partitions=layout.topic_partitions.get(name, 1), settings=settings)
         for name, settings in wanted.items()
         if name not in existing
     ]
-    for error in (await admin.create_topics(missing)).outcomes.failed.values():
+    await _create(admin, missing)
+
+
+async def _create(admin: Admin, topics: list[NewTopic]) -> None:
+    for error in (await admin.create_topics(topics)).outcomes.failed.values():
         if not isinstance(error, TopicExistsError):  # Another process may have just created the topic.
             raise error
-    if current != stored:
-        await registry.record(current)
-    await deployment.retention.load(admin, layout)
-    return deployment
 
 
 async def _check_none_hidden(admin: Admin, app: str, topics: Iterable[str], existing: Container[str]) -> None:
@@ -203,7 +251,7 @@ async def _written_topics(admin: Admin, layout: Layout) -> dict[str, dict[str, s
             topics[step.topic] = _CHANGELOG
         elif step.role is Role.SEND:
             topics[step.topic] = _REPARTITION
-        elif step.role is Role.SINK:
+        elif step.role is Role.SINK and step.topic:
             topics[step.topic] = _COMPACTED if step.is_table else results
     return topics
 

@@ -4,19 +4,28 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
-from typing import NamedTuple, TypeVar
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+from typing import NamedTuple, Protocol, TypeVar
 
 from streamkeep.streams.engine.queries import Queries
 from streamkeep.streams.engine.state.store import Backend
 from streamkeep.streams.engine.task import Task
-from streamkeep.streams.errors import NotReadyError
+from streamkeep.streams.errors import NotOwnerError, NotReadyError
 from streamkeep.topic_partition import TopicPartition
 
 T = TypeVar("T")
 
 QUERY_TIMEOUT_S = 30.0
+
+
+class Owners(Protocol):
+    """Knows the partition counts of an application's topics, and asks the cluster where its tasks run."""
+
+    @property
+    def topic_partitions(self) -> Mapping[str, int]: ...
+
+    def find(self, changelogs: Sequence[TopicPartition], timeout_s: float) -> list[str]: ...
 
 
 class Published(NamedTuple):
@@ -41,11 +50,13 @@ class LiveState(Queries):
     """Answers state queries from any thread while the application runs. One instance serves all runs of an
     application, so that a thread can wait for a run that has yet to begin."""
 
-    def __init__(self, app: str) -> None:
+    def __init__(self, app: str, address: str | None = None) -> None:
         self.lock = threading.Condition()
         """Held while committed state or the set of tasks changes."""
         self.global_tables: Mapping[str, Backend] = {}
+        self.directory: Owners | None = None
         self._app = app
+        self._address = address
         self._published: Published | None = None
         self._runner: tuple[int, int] | None = None
         """The ids of the process and the thread that are in `App.run`, or None if it is not running."""
@@ -63,7 +74,7 @@ class LiveState(Queries):
             raise
         finally:
             with self.lock:
-                self.global_tables, self._runner = {}, None
+                self.global_tables, self.directory, self._runner = {}, None, None
                 self._ended_runs += 1
                 self.publish(None)
 
@@ -84,12 +95,7 @@ class LiveState(Queries):
         with self.lock:
             self._wait(self._why_not_ready, timeout_s)
 
-    def query(self, topic: str, find: Callable[[Collection[Task]], T | None]) -> T | None:
-        if self._is_runner() and self._published is not None:
-            if (found := find(self._published.tasks)) is not None or topic in self.global_tables:
-                return found
-            self._published.finish_restores()  # Waiting would block the thread that starts restored tasks.
-            return find(self._published.tasks)
+    def query(self, topic: str, key: bytes, find: Callable[[Collection[Task]], T | None]) -> T | None:
         answer: T | None = None
 
         def why_not_ready() -> str | None:
@@ -97,11 +103,64 @@ class LiveState(Queries):
             answer = find(() if self._published is None else self._published.loaded(topic))
             return None if answer is not None or topic in self.global_tables else self._why_not_ready(topic)
 
-        with self.lock:
-            if self._runner is None:
-                raise NotReadyError(f"application '{self._app}' has stopped") from self._failure
-            self._wait(why_not_ready, QUERY_TIMEOUT_S)
+        is_runner = self._is_runner()
+        with nullcontext() if is_runner and self._published is not None else self.lock:
+            if is_runner and self._published is not None:
+                if (answer := find(self._published.tasks)) is None and topic not in self.global_tables:
+                    self._published.finish_restores()  # Waiting would block the thread that starts tasks.
+                    answer = find(self._published.tasks)
+            else:
+                self._wait_while_running(why_not_ready)
+            if answer is None and self._address is not None:
+                self._check_is_here(topic, self.partition_of(topic, key))
         return answer
+
+    def scan(self, topics: Sequence[str], partition: int | None, copy: Callable[[Collection[Task]], T]) -> T:
+        local = [topic for topic in topics if topic not in self.global_tables]
+        is_runner = self._is_runner()
+        if is_runner and self._published is not None:
+            self._published.finish_restores()
+        with self.lock:
+            if not is_runner:
+                self._wait_while_running(lambda: next(filter(None, map(self._why_not_ready, local)), None))
+            if partition is not None:
+                self._check_is_here(topics[0], partition)
+            return copy(() if self._published is None else self._published.tasks)
+
+    def partition_count(self, topic: str) -> int:
+        return self._started().topic_partitions[topic]
+
+    def addresses(self, topic: str, partitions: Sequence[int]) -> list[str]:
+        assert self._address is not None, "the caller has checked that there is an address"
+        directory = self._started()
+        with self.lock:
+            elsewhere = [TopicPartition(topic, each) for each in partitions if not self._is_here(topic, each)]
+        found = dict(zip(elsewhere, directory.find(elsewhere, QUERY_TIMEOUT_S), strict=True))
+        return [found.get(TopicPartition(topic, each), self._address) for each in partitions]
+
+    def _started(self) -> Owners:
+        self._is_runner()
+        with self.lock:
+            self._wait_while_running(lambda: "it is starting" if self.directory is None else None)
+            assert self.directory is not None
+            return self.directory
+
+    def _is_here(self, topic: str, partition: int) -> bool:
+        tasks = () if self._published is None else self._published.tasks
+        return topic in self.global_tables or any(
+            task.context.partition == partition and topic in task.context.backends for task in tasks
+        )
+
+    def _check_is_here(self, topic: str, partition: int) -> None:
+        if not self._is_here(topic, partition):
+            raise NotOwnerError(
+                f"the task for {TopicPartition(topic, partition)} does not run in this process"
+            )
+
+    def _wait_while_running(self, why_not_ready: Callable[[], str | None]) -> None:
+        if self._runner is None:
+            raise NotReadyError(f"application '{self._app}' has stopped") from self._failure
+        self._wait(why_not_ready, QUERY_TIMEOUT_S)
 
     def _is_runner(self) -> bool:
         """Return whether the calling thread is running the application. Raises RuntimeError in a forked

@@ -27,6 +27,8 @@ from streamkeep_proto.v1.groups_pb2 import MemberInfo
 
 _TOPOLOGY = b"topology"
 _FINISHED = b"finished"
+_ADDRESS = b"address "
+"""The prefix of the keys under which the processes advertise their addresses. A member id follows."""
 
 
 class Registry:
@@ -71,6 +73,23 @@ class Registry:
 
     async def record_finish(self) -> None:
         await self._write(_FINISHED, self._client.rng.randbytes(8).hex().encode())
+
+    async def addresses(self) -> dict[str, str]:
+        """Return the addresses that processes have advertised, by member id. Some may have stopped since."""
+        rows = await load(self._client, TopicPartition(self.topic, 0))
+        return {
+            key.removeprefix(_ADDRESS).decode(errors="replace"): value.decode(errors="replace")
+            for key, value in rows.items()
+            if key.startswith(_ADDRESS)
+        }
+
+    async def advertise(self, member_id: str, address: str) -> None:
+        """Record the address of a member that has joined the group, and delete those of former members."""
+        former = set(await self.addresses())  # Read first, or a member that is joining would look former.
+        former -= {member_id, *(each.member_id for each in await self.members())}
+        await self._write(_ADDRESS + member_id.encode(), address.encode())
+        for each in sorted(former):
+            await self._write(_ADDRESS + each.encode(), None)
 
     async def members(self) -> Sequence[MemberInfo]:
         """Return the members of the application's consumer group, which are its running processes."""
@@ -123,6 +142,6 @@ class Registry:
                     advice=f"Only a principal that may create the topic can tell which. {ADVICE}",
                 )
 
-    async def _write(self, key: bytes, value: bytes) -> None:
+    async def _write(self, key: bytes, value: bytes | None) -> None:
         async with Producer(self._client) as producer:
             await (await producer.send(self.topic, value, key=key))

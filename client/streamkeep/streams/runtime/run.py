@@ -15,7 +15,8 @@ from streamkeep.streams.async_calls import AsyncCalls
 from streamkeep.streams.engine.context import Environment
 from streamkeep.streams.metrics import Metrics
 from streamkeep.streams.options import Options
-from streamkeep.streams.runtime.deployment import deploy
+from streamkeep.streams.runtime.deployment import Deployment, deploy
+from streamkeep.streams.runtime.directory import Directory
 from streamkeep.streams.runtime.ending import Ending
 from streamkeep.streams.runtime.live_state import LiveState
 from streamkeep.streams.runtime.loading import TopicCopy
@@ -23,7 +24,6 @@ from streamkeep.streams.runtime.session import Session
 from streamkeep.streams.runtime.state_directory import StateDirectory
 from streamkeep.streams.runtime.worker import RestoreFailed, Worker, on_loop
 from streamkeep.streams.topology.graph import Graph
-from streamkeep.streams.topology.layout import Layout
 from streamkeep_common import errors
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.seams.real.disk import RealDisk
@@ -78,8 +78,9 @@ class Run:
                 if not on_loop(self._load, table):
                     return
             self._state.global_tables = {topic: table.rows for topic, table in self._tables.items()}
+            self._state.directory = Directory(deployment, self._client.clock, self._stopping)
             ending = Ending(self._client, deployment, self._stopping) if to_end else None
-            environment = self._environment(deployment.layout)
+            environment = self._environment(deployment)
             resources.enter_context(_stopping_on_signals(self._stopping))
             while not self._stopping.is_set():
                 try:
@@ -126,16 +127,18 @@ class Run:
             worker.close()
             on_loop(session.close)
 
-    def _environment(self, layout: Layout) -> Environment:
+    def _environment(self, deployment: Deployment) -> Environment:
         return Environment(
             self._options,
-            layout.partitions,
-            layout.topic_partitions,
+            deployment.layout.partitions,
+            deployment.layout.topic_partitions,
             self._state.global_tables,
             self._client.clock.now_ms,
             self._async_calls.map,
             self._warn_of_skipped,
             self.metrics,
+            self._client.clock.now_ms,
+            deployment.max_letter_bytes,
         )
 
     def _warn_of_skipped(self, description: str) -> None:

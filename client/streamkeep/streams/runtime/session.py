@@ -87,6 +87,7 @@ class Session:
         self._repartition_topics = {step.topic for step in steps if step.role is Role.RECEIVE}
         self._consumed: dict[TopicPartition, int] = {}
         self._resources = AsyncExitStack()
+        self._advertised_as = ""
 
     async def start(self) -> None:
         self._resources.push_async_callback(self.member.close)
@@ -96,6 +97,13 @@ class Session:
         self._resources.push_async_callback(cancel_and_wait, start_task(self._purge_regularly()))
         await join(self.member, self.deployment.layout.tied)
         await self.deployment.check_members(self.client.clock)
+
+    async def advertise(self) -> None:
+        """Publish this process's address, if it has one, under its current member id."""
+        address, member_id = self.environment.options.address, self.member.identity().member_id
+        if address is not None and member_id != self._advertised_as:
+            await self.deployment.registry.advertise(member_id, address)
+            self._advertised_as = member_id
 
     async def close(self) -> None:
         async with self._resources:
@@ -187,6 +195,7 @@ class Session:
         return [(await sent[-1]).offset + 1 for sent in state]
 
     async def _send(self, producer: Producer, write: Write) -> Deliveries:
+        await self.deployment.chosen_topics.ensure(write.topic)
         self.deployment.retention.check(write, self.client.clock.now_ms())
         return await producer.send_many(
             write.topic,

@@ -179,6 +179,8 @@ class Worker:
             waiting = 0 if self._turns[0].step() else waiting + 1
             self._turns.rotate()
         self._is_busy = waiting < len(self._turns)
+        for task in list(self._turns):
+            task.fire_wall_timers()
         if self._environment.options.guarantee == "at_least_once":
             results = [write for task in self.tasks.values() for write in task.take_results()]
             if results:
@@ -198,6 +200,7 @@ class Worker:
             self._assigned.difference_update(notice.partitions)
         else:
             self._assigned.update(notice.partitions)
+            on_loop(self.session.advertise)
         for topic, number in self._assigned:
             if number >= self.layout.topic_partitions[topic]:
                 raise TopologyError(

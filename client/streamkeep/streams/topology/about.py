@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from streamkeep.streams.engine.reducers import Aggregation
-from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.engine.step import STATEFUL, TABLES, Role, Step
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.shapes import field_paths
 from streamkeep.streams.topology.describe import as_mermaid, as_text
@@ -54,6 +54,11 @@ class About(Struct):
     None if an earlier release wrote this description.
     """
 
+    prefers_plain_values: bool = True
+    """Whether an earlier release created the application. Values with initializers are then stored as plain
+    JSON where that is right, because its processes can read a source's values in no other form.
+    """
+
     @property
     def fingerprint(self) -> str:
         """Return a hash of the topics and stateful steps. Processes may run together if their hashes are
@@ -81,6 +86,7 @@ def about(layout: Layout) -> About:
         as_text(layout.graph, layout.topic_partitions),
         as_mermaid(layout.graph, layout.topic_partitions),
         keys_as_written=False,
+        prefers_plain_values=False,
     )
 
 
@@ -125,7 +131,12 @@ def successor(stored: About, current: About) -> About:
         topic: replace(each, fields=None) if topic in unknown else each
         for topic, each in current.internal.items()
     }
-    return replace(current, internal=internal, keys_as_written=stored.keys_as_written)
+    return replace(
+        current,
+        internal=internal,
+        keys_as_written=stored.keys_as_written,
+        prefers_plain_values=stored.prefers_plain_values,
+    )
 
 
 def _check_new_joins(app: str, stored: About, current: About) -> None:
@@ -141,6 +152,8 @@ def _check_new_joins(app: str, stored: About, current: About) -> None:
 
 
 def _copies(step: Step) -> list[str]:
+    if step.role is Role.FOREIGN_KEY:
+        return sorted(each.topic for each in step.upstream() if each.role in TABLES and each is not step)
     is_join = step.role in (Role.LOOKUP, Role.TABLE_JOIN)
     return [underlying_table(each).topic for each in step.inputs if is_join and each.is_table]
 

@@ -25,7 +25,8 @@ def as_text(graph: Graph, partitions: Mapping[str, int]) -> str:
                 continue
             shown.add(step)
             state = f" [{step.topic}]" if step.role in STATEFUL else ""
-            yield indent + twig + step.action + (f" → {step.topic}" if step.role in _WRITING else state)
+            target = f" → {step.topic or '(chosen for each record)'}"
+            yield indent + twig + step.action + (target if step.role in _WRITING else state)
             yield from below(step, indent + trunk)
 
     lines = [f"{_topic(topic, partitions)}, everywhere" for topic in graph.global_topics]
@@ -42,7 +43,7 @@ def as_mermaid(graph: Graph, partitions: Mapping[str, int]) -> str:
     lines = [f'{node}[/"{_topic(topic, partitions)}"/]' for topic, node in topic_ids.items()]
     ids: dict[Step, str] = {}
     for number, step in enumerate(graph.steps):
-        if step.role in READING or step.role in _WRITING:
+        if step.topic and (step.role in READING or step.role in _WRITING):
             ids[step] = topic_ids[step.topic]
         elif step.role in STATEFUL:
             ids[step] = f"s{number}"

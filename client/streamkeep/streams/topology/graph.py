@@ -8,7 +8,7 @@ from typing import Any
 
 from streamkeep.streams.codecs import Codec
 from streamkeep.streams.engine.queries import Queries
-from streamkeep.streams.engine.step import STATEFUL, Role, Step
+from streamkeep.streams.engine.step import STATEFUL, TABLES, Role, Step
 from streamkeep.streams.errors import TopologyError
 from streamkeep.streams.keys import formats_agree, key_format
 from streamkeep.streams.options import internal_topic
@@ -18,8 +18,9 @@ from streamkeep_common.topics import check_topic_name
 class Graph:
     """The topology of one application. `steps` lists each step after its inputs."""
 
-    def __init__(self, app: str) -> None:
+    def __init__(self, app: str, address: str | None = None) -> None:
         self.app = app
+        self.address = address
         self.steps: list[Step] = []
         self.global_topics: dict[str, Codec] = {}
         """The topics of the tables with `everywhere=True`, and the codecs of their keys."""
@@ -31,7 +32,12 @@ class Graph:
 
     @property
     def output_topics(self) -> set[str]:
-        return {step.topic for step in self.steps if step.role is Role.SINK}
+        return {step.topic for step in self.steps if step.role is Role.SINK and step.topic}
+
+    @property
+    def chooses_topics(self) -> bool:
+        """Return whether a function chooses the output topic of some records."""
+        return any(step.role is Role.SINK and not step.topic for step in self.steps)
 
     def add(self, step: Step) -> Step:
         """Add a step and return it, with its changelog topic set if it is stateful.
@@ -55,7 +61,7 @@ class Graph:
                     advice="Pass name=... to rename the newer step.",
                 )
             step = replace(step, topic=internal_topic(self.app, step.name, "state"))
-        if step.topic or step.role in (Role.SOURCE, Role.SINK):
+        if step.topic or step.role is Role.SOURCE or (step.role is Role.SINK and step.config is None):
             check_topic_name(step.topic)
         self.steps.append(step)
         return step
@@ -95,7 +101,7 @@ class Graph:
         for other in others:
             check_same_keys(left.name, left.key, other.name, other.key)
         name = name or ".".join([left.name, action, *(other.name for other in others)])
-        is_table = role in (Role.TABLE, Role.AGGREGATE, Role.TABLE_JOIN)
+        is_table = role in TABLES
         return self.add(
             Step(role, action, name, inputs, left.key, value, operator, config, "", traits, is_table)
         )

@@ -109,6 +109,12 @@ class _Planner:
         is_read = all(each.is_table for each in feeding)
         if is_read and feeding.isdisjoint(stream.upstream(within_task=True)):
             return stream
+        if underlying_table(table).role is Role.FOREIGN_KEY:
+            raise TopologyError(
+                f"step '{step.name}' joins a stream with the result of a foreign-key join; that table's "
+                "updates are not in time order",
+                advice="Join the stream with one table, then key_by the foreign key and join the other.",
+            )
         if not is_read and underlying_table(table).role is Role.TABLE_JOIN:
             raise TopologyError(
                 f"step '{step.name}' joins a stream with a table that is itself a join of aggregated "

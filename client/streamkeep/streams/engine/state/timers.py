@@ -1,4 +1,4 @@
-"""A priority queue of event-time timers, with at most one timer for each key."""
+"""A priority queue of timers, with at most one timer for each key."""
 
 from __future__ import annotations
 
@@ -35,6 +35,10 @@ class Timers:
         """Return whether a timer may be due at `time`. A replaced or cancelled timer can cause a false
         positive."""
         return bool(self._heap) and self._heap[0][0] <= time
+
+    def earliest(self) -> int | None:
+        """Return a time before which no timer is due, or None if there is no timer."""
+        return self._heap[0][0] if self._due else None
 
     def pop_due(self, time: int) -> Iterator[tuple[int, bytes]]:
         """Remove and yield the timers due at or before `time`, including those set during the iteration."""

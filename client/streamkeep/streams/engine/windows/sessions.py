@@ -10,6 +10,7 @@ from typing import Any
 
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
+from streamkeep.streams.engine.reducers import MismatchError
 from streamkeep.streams.engine.state.snapshots import snapshot
 from streamkeep.streams.engine.state.timers import Timers
 from streamkeep.streams.engine.step import Step
@@ -71,7 +72,11 @@ class SessionWindows(WindowOperator):
         for each in self.store.get(key) or ():
             (touched if each[0] < end and start < each[1] else others).append(each)
         starts, ends, states = zip(*sorted([*touched, (start, end, state)], key=itemgetter(0)), strict=True)
-        merged = reduce(self.reducer.merge, [each for each in states if each is not None] or [None])
+        try:
+            merged = reduce(self.reducer.merge, [each for each in states if each is not None] or [None])
+        except MismatchError as error:
+            self.fail(batch, index, error)
+            return None
         # The record deleted an empty state. Add it to the session's real state, where the result may differ.
         if state is None and merged is not None:
             merged = self.reducer.add(merged, batch, [index], self.fail)

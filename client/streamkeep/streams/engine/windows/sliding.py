@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import reduce
+from typing import Any
 
 from streamkeep.streams.engine.columns import Columns
 from streamkeep.streams.engine.context import Context
-from streamkeep.streams.engine.reducers import with_error_policy
+from streamkeep.streams.engine.reducers import MismatchError, with_error_policy
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.state.timeline import Timeline
 from streamkeep.streams.engine.state.timers import Timers
@@ -50,7 +50,11 @@ class SlidingWindows(WindowOperator):
             if time + self.window.grace_ms < watermark:
                 late.append(index)
             elif (state := self.reducer.add(None, batch, [index], self.fail)) is not None:
-                self._slices.put(time, key, self.reducer.merge(self._slices.get(time, key), state))
+                try:
+                    self._add(time, key, state)
+                except MismatchError as error:
+                    self.fail(batch, index, error)
+                    continue
                 self._open_window(time, key)
                 if self.window.emits_updates:
                     updated.update(
@@ -75,6 +79,14 @@ class SlidingWindows(WindowOperator):
         for time, key in self._close(END_OF_TIME):
             self._slices.remove(time, key)
 
+    def _add(self, time: int, key: bytes, state: Any) -> None:
+        """Add a record's state. Raises MismatchError if it does not fit the key's nearby records."""
+        if self.reducer.can_mismatch and self.context.environment.options.errors != "stop":
+            reach = self.window.size_ms - 1
+            for each in self._slices.times(key, time - reach, time + reach):
+                self.reducer.merge(self._slices.get(each, key), state)
+        self._slices.put(time, key, self.reducer.merge(self._slices.get(time, key), state))
+
     def _close(self, last_end: int) -> list[tuple[int, bytes]]:
         closed = [split_timed_key(stored) for _, stored in self._open.pop_due(last_end)]
         if not self.window.emits_updates:
@@ -86,5 +98,11 @@ class SlidingWindows(WindowOperator):
 
     def _result(self, time: int, key: bytes) -> Result:
         start = time + 1 - self.window.size_ms
-        states = (self._slices.get(each, key) for each in self._slices.times(key, start, time))
-        return key, start, time + 1, reduce(self.reducer.merge, states, None), time
+        merged = None
+        for each in self._slices.times(key, start, time):
+            state = self._slices.get(each, key)
+            try:
+                merged = self.reducer.merge(merged, state)
+            except MismatchError as error:  # It was stored under errors="stop", or by an earlier release.
+                self.fail_partial(key, self.reducer.result(state), each, 1, error)
+        return key, start, time + 1, merged, time

@@ -13,7 +13,7 @@ from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context
 from streamkeep.streams.engine.messages import Partial
 from streamkeep.streams.engine.operator import Operator, StatefulOperator
-from streamkeep.streams.engine.reducers import Fail, with_error_policy
+from streamkeep.streams.engine.reducers import Fail, MismatchError, with_error_policy
 from streamkeep.streams.engine.state.store import split_timed_key, timed_key
 from streamkeep.streams.engine.step import Step
 from streamkeep.streams.engine.watermarks import Watermark
@@ -113,8 +113,11 @@ class FixedWindows(WindowOperator):
                 self.context.environment.metrics.late += records
                 continue
             newest, state = self._load(start, key)
-            self._changed[start][key] = time if time > newest else newest, merge(state, partial)
-            updated.append((start, key))
+            try:
+                self._changed[start][key] = time if time > newest else newest, merge(state, partial)
+                updated.append((start, key))
+            except MismatchError as error:
+                self.fail_partial(key, self.reducer.result(partial), time, records, error)
         self._emit_updates(updated)
 
     def on_time(self, time: int) -> None:
