@@ -1,5 +1,6 @@
 """Each type's JSON, the same from snapshot and stream, and back into a table through the sql sink."""
 
+import re
 import subprocess
 import tempfile
 from pathlib import Path
@@ -7,9 +8,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from streamkeep.blocking import Client
 from streamkeep.connect.testing import run_once
 from tests.connectors.postgres.capture import Capture
 from tests.connectors.postgres_server import PostgresServer
+from tests.support.schema_registry import MockRegistry
+from tests.support.typed_tables.properties import World, check_routes
 
 CASES = [
     ("numeric", "12345678901234567890.10", '"12345678901234567890.10"'),
@@ -111,3 +115,25 @@ async def test_money_keeps_its_amount_where_the_decimal_mark_is_a_comma(streamke
     assert german_db.sql("select id::numeric::text, more[1]::numeric::text from mirror") == [
         ("-1234.50", "0.05")
     ]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_random_tables_keep_their_types_in_tables_and_sinks(streamkeep_cluster, db, tmp_path, seed):
+    with Client(streamkeep_cluster.bootstrap) as client, MockRegistry() as registry:
+        world = World(streamkeep_cluster, client, registry, tmp_path, db)
+        check_routes(world, seed, "PostgreSQL")
+    assert {outcome for _, _, outcome in world.outcomes} == {"equal"}
+
+
+async def test_the_sql_sink_says_once_that_a_column_rounds(streamkeep_cluster, db, caplog):
+    capture = Capture(streamkeep_cluster, db)
+    await capture.run(
+        "create table items (id varchar(9) primary key, exact numeric, fine numeric, at timestamp)",
+        "create domain price as numeric(10, 2)",
+        "create table mirror (id text primary key, exact numeric(10, 2), fine price, at timestamp(0))",
+    )
+    await capture.run(
+        "insert into items select n, 1.500, 0.001, '2024-01-01 08:00:00.5' from generate_series(1, 2) n"
+    )
+    await mirror(capture)
+    assert sorted(re.findall(r"rounds values in column '(\w+)'", caplog.text)) == ["at", "fine"]

@@ -1,0 +1,160 @@
+"""The types that SQL gives to fields and keys, and its warnings about text that is compared."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import struct
+
+import duckdb
+import fastavro
+import pytest
+from google.protobuf import descriptor_pb2
+
+from streamctl.errors import CommandError
+from streamctl.sql.comparisons import TextUses
+from streamctl.sql.session import Options, Session
+from streamkeep.serializers.registry import JsonView, RegistrySerializer, serializer
+from tests.support.schema_registry import MockRegistry
+from tests.unit.tables.test_sql_session import rows
+from tests.unit.tables.test_topic_table import put
+
+
+@pytest.fixture(scope="module")
+def registry():
+    with MockRegistry() as registry:
+        yield registry
+
+
+@pytest.fixture
+def view(registry):
+    return JsonView(RegistrySerializer(registry.url))
+
+
+@pytest.fixture
+def session_of(cluster, client, view, tmp_path):
+    def session_of(values, keys=None, **options):
+        put(client, topic := cluster.topic(), values, keys=keys)
+        options = Options(str(tmp_path), table_options={"value_serializer": view, **options})
+        sessions.append(session := Session(client, [topic], options))
+        return session, lambda sql: rows(session, sql.replace("TOPIC", f'"{topic}"'))
+
+    sessions = []
+    yield session_of
+    for each in sessions:
+        each.__exit__()
+
+
+def avro(registry, schema, value):
+    fastavro.schemaless_writer(out := io.BytesIO(), schema, value)
+    return registry.add("s", json.dumps(schema)).to_bytes(5) + out.getvalue()
+
+
+def record(**fields):
+    return {"type": "record", "name": "R", "fields": [{"name": k, "type": v} for k, v in fields.items()]}
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_compared"),
+    [
+        ("select max(p) from t", True),
+        ("from t order by all", True),
+        ("select n, p from t order by 2", True),
+        ("from t where coalesce(t.p, '0') between '1' and '2'", True),
+        ("from t where p = '9.9'", True),
+        ("select arg_max(n, p) from t", True),
+        ("select sum(n) over (order by p) from t", True),
+        ("with w as (select p as q from t) select q from w order by q", True),
+        ("select max(s->>'p') from t", True),
+        ("summarize t", True),
+        ("copy (from t order by p) to 'f.csv'", True),
+        ("create table u as select min(p) from t", True),
+        ("select p from t", False),
+        ("select n, p from t order by 1", False),
+        ("select max(p::decimal(9,2)), max(length(p)), arg_max(p, n) from t", False),
+        ("select p::double as q from t where p = 9.9 order by q", False),
+        ("copy (select p from t order by n) to 'f.csv'", False),
+        ("copy t to 'f.csv'", False),
+    ],
+)
+def test_comparisons_of_a_text_column_are_found(sql, is_compared):
+    with duckdb.connect() as database:
+        assert TextUses("P", is_code=False).is_compared(database, sql) == is_compared
+
+
+def test_the_advice_for_numbers_in_text_mends_the_answer(session_of):
+    values = [b'{"p": "9.90", "zip": "01234"}', b'{"p": "100.00"}', b'{"p": "n/a"}']
+    session, run = session_of(values)
+    assert run("select p from TOPIC where zip = '01234'") == [("9.90",)] and not session.warnings()
+    run("select max(p) from TOPIC")
+    assert session.warnings()[0].endswith("Use --columns 'p=decimal(38,2)' --on-error null.")
+    with pytest.raises(CommandError, match="--columns 'p=decimal"):
+        run("select avg(p) from TOPIC")
+    _, run = session_of(values, columns={"p": "decimal(38,2)"}, on_error="null")
+    assert run("select max(p) from TOPIC") == [("100.00",)]
+
+
+def test_queries_that_take_times_and_objects_for_text_still_run(session_of):
+    session, run = session_of([b'{"paid": "2024-03-25T08:00:00Z", "s": {"x": "a"}, "l": [1]}'])
+    assert run("select s->>'x', s.x, l->>0 from TOPIC where paid < '2024-03-25 09:00'") == [("a", "a", "1")]
+    assert not session.warnings()
+    assert run("select substr(paid, 11, 1) from TOPIC where paid like '2024-03%'") == [("T",)]
+    assert "basic" in session.warnings()[0]
+    assert run("select hour(paid) from TOPIC") == [("8",)]
+
+
+def test_counting_needs_no_field_to_fit(session_of):
+    _, run = session_of([b'{"n": 1.5}' if n == 550 else b'{"n": 1}' for n in range(1_100)])
+    assert run("select count(*) from TOPIC") == [("1100",)]
+
+
+@pytest.mark.parametrize(
+    ("schema", "key", "condition"),
+    [
+        ("long", 42, "_key = 42"),
+        ("string", "bob", "_key = 'bob'"),
+        (record(id="int"), {"id": 7}, "_key.id = 7"),
+    ],
+)
+def test_keys_have_the_type_of_their_schema(registry, session_of, schema, key, condition):
+    _, run = session_of([b"{}"], keys=[avro(registry, schema, key)])
+    assert run(f"select count(*) from latest.TOPIC where {condition}") == [("1",)]
+
+
+def test_versions_of_a_schema_share_the_wider_type(registry, session_of):
+    def money(scale):
+        return record(p={"type": "bytes", "logicalType": "decimal", "precision": 5, "scale": scale})
+
+    _, run = session_of([avro(registry, money(scale), {"p": b"\x01"}) for scale in (1, 3)])
+    assert run("select sum(p), any_value(typeof(p)) from TOPIC") == [("0.101", "DECIMAL(7,3)")]
+
+
+def test_times_beyond_pythons_years_and_infinite_doubles_can_be_read(registry, view, session_of):
+    schema = record(t={"type": "long", "logicalType": "timestamp-millis"}, f="double")
+    never, early = (avro(registry, schema, {"t": t, "f": float("inf")}) for t in (2**63 - 1, -(10**14)))
+    assert RegistrySerializer(registry.url).decode(never)["t"] == 2**63 - 1
+    assert view.decode(never) == b'{"t":"+292278994-08-17T07:12:55.807Z","f":"Infinity"}'
+    _, run = session_of([never, early])
+    assert run("select max(t), epoch_ms(min(t)) from TOPIC") == [("infinity", str(-(10**14)))]
+
+
+def test_a_view_keeps_the_digits_of_json_and_of_confluents_decimals(registry, view):
+    prefix = registry.add("s", "{}", "JSON").to_bytes(5)
+    assert view.decode(prefix + b'{"n": 1.000000000000000001}') == b'{"n":1.000000000000000001}'
+    file = descriptor_pb2.FileDescriptorProto(syntax="proto3", dependency=["confluent/type/decimal.proto"])
+    file.message_type.add(name="R").field.add(
+        name="p", number=1, type=11, label=3, type_name=".confluent.type.Decimal"
+    )
+    prefix = registry.add("s", base64.b64encode(file.SerializeToString()).decode(), "PROTOBUF").to_bytes(5)
+    assert view.decode(prefix + bytes.fromhex("00 0a06 0a0207c6 1802")) == b'{"p":[19.90]}'
+
+
+async def test_keys_that_only_look_like_schema_ids_cost_few_requests(registry, view, monkeypatch):
+    monkeypatch.setattr(serializer, "RECHECK_S", 0)
+    keys, key_view = [struct.pack(">q", 10**14 + n * 10**11) for n in range(2_000)], view.for_keys()
+    registry.requests.clear()
+    while not key_view.can_decode(keys):
+        await key_view.prepare(keys)
+    assert list(map(key_view.decode, keys)) == keys and len(registry.requests) < 100
+    assert view.decode(avro(registry, record(new="string"), {"new": "ab"})) == b'{"new":"ab"}'
