@@ -78,8 +78,9 @@ kafka-migration: setup ## Groups that have read half a topic in Kafka continue o
 	$(BIN)/python -m tests.ecosystem.migration $(or $(RECORDS),60000)
 	REAL_KAFKA=1 $(BIN)/pytest -q tests/integration/mirror/test_moving_from_kafka.py
 
-# ONLY is any of sarama, kafkajs, franz-go-groups, franz-go-txn, spark, mirrormaker, apicurio, kafka-streams and flink.
-kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, and Go and Node clients (ONLY)
+# ONLY is any of sarama, kafkajs, kafka-go, sarama-1.38, kafka-python, faust, franz-go-groups, franz-go-txn, spark,
+# mirrormaker, apicurio, kafka-streams and flink.
+kafka-ecosystem: setup ## Spark, Flink, Kafka Streams, MirrorMaker, Apicurio, Faust, and Go, Node and older clients (ONLY)
 	@$(BIN)/python -m tests.ecosystem.trial $(ONLY)
 
 kafka-mixed-group: setup ## Java, librdkafka and SDK consumers share a group while its host is killed (ROUNDS)

@@ -10,21 +10,37 @@ from pathlib import Path
 
 from streamkeep_broker.kafka.configs import IGNORED_CONFIGS, TOPIC_CONFIGS
 from tests.bench.peers.kafka import Kafka
-from tests.ecosystem import script, transaction_script
+from tests.ecosystem import admin_script, batch_script, script, transaction_script
 from tests.support.kafka.cluster import InProcessKafkaCluster
 from tests.support.kafka.java import KAFKA, QUICK_START, VERSION
 
-SCENARIOS = (*script.SCENARIOS, *transaction_script.SCENARIOS)
+SCENARIOS = (
+    *script.SCENARIOS,
+    *transaction_script.SCENARIOS,
+    *batch_script.SCENARIOS,
+    *admin_script.SCENARIOS,
+)
 
 DOCUMENTED = {
     "creating_topics: colliding name": ["NONE", "NONE"],
     "creating_topics: default partitions": ["NONE", ("NONE", 6, False)],
-    "creating_topics: assignment": ["INVALID_REPLICA_ASSIGNMENT"],
-    "topic_configs: cleanup.policy=delete,compact": ["NONE", ("compact,delete", 1)],
-    "topic_configs: segment.bytes=100": ["NONE", ("4096", 1)],
-    "topic_configs: max.message.bytes=20000000": ["NONE", ("8388608", 1)],
-    "topic_configs: compression.type=zstd": ["NONE", ("producer", 5)],
+    "topic_configs: segment.bytes=100": ["NONE", ("100", 1)],
     "altering_configs: broker": ["INVALID_REQUEST"],
+    "topic_configs: cleanup.policy=": ["INVALID_CONFIG", None],
+    "compacted_batches: merges batches": [True],
+    "transactional_batches: read_committed": [
+        [
+            (kind, offset, offset, [offset])
+            for kind, offset in zip(
+                ("transactional", "commit", "abort", "transactional", "commit"), (0, 1, 3, 4, 5), strict=True
+            )
+        ]
+    ],
+    "transactional_batches: aborted transactions": [[]],
+    "describing_the_quorum: time of the last fetch is known": [False],
+    "client_quotas: filter [('topic', 2, None)]": [("INVALID_REQUEST", [])],
+    "client_quotas: {'request_percentage': 50}": ["INVALID_REQUEST"],
+    "client_quotas: address": ["INVALID_REQUEST"],
     "refused_joins: session of 2000 ms": ["MEMBER_ID_REQUIRED"],
     "transactions_v1: batch of the last transaction": [("OUT_OF_ORDER_SEQUENCE_NUMBER", -1)],
     "transactions_v1: stored epoch": [2],
@@ -57,7 +73,7 @@ def verdict(name, theirs, ours):
 
 
 def main():
-    with InProcessKafkaCluster() as cluster:
+    with InProcessKafkaCluster(broker_settings={"compaction_check_ms": "200"}) as cluster:
         ours = script.observe(cluster.kafka_address, SCENARIOS)
     theirs = observe_kafka()
     names = [*dict.fromkeys([*theirs, *ours, *DOCUMENTED])]

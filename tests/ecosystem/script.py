@@ -203,7 +203,15 @@ CONFIG_VALUES = (
     ("unclean.leader.election.enable", "true"),
     ("segment.bytes", "100"),
     ("max.message.bytes", "20000000"),
-    ("compression.type", "zstd"),
+    *(("compression.type", value) for value in ("zstd", "producer", "nonsense")),
+    *(("compression.gzip.level", value) for value in ("-1", "0", "9")),
+    *(("segment.index.bytes", value) for value in ("1048576", "3", str(2**31))),
+    *(("flush.messages", value) for value in ("1", "0")),
+    *(("preallocate", value) for value in ("true", "yes")),
+    *(("leader.replication.throttled.replicas", value) for value in ("*", "", "0:1,1:1", "1")),
+    ("min.insync.replicas", "20"),
+    ("retention.bytes", "-5"),
+    ("cleanup.policy", ""),
     ("remote.storage.enable", "true"),
     ("no.such.config", "1"),
 )
@@ -227,6 +235,8 @@ def altering_configs(client):
     yield "unknown name", client.alter("altered", (SET, "no.such.config", "1"))
     yield "missing topic", client.alter("missing", (SET, "retention.ms", "1"))
     yield "broker", client.alter("1", (SET, "log.cleaner.threads", "2"), kind=BROKER)
+    throttle = "leader.replication.throttled.rate"
+    yield "delete a broker's throttle", client.alter("1", (DELETE, throttle, None), kind=BROKER)
 
 
 def producing(client):

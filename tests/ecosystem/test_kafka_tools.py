@@ -48,6 +48,51 @@ def test_topics_and_their_configs_are_managed(dev, kafka):
     assert "managed" not in streamctl(dev, "topic list")
 
 
+def test_replicas_are_reassigned_and_the_preferred_leader_is_elected(dev, kafka, tmp_path):
+    def reassign(replicas):
+        plan = {"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": replicas}]}
+        (tmp_path / "plan.json").write_text(json.dumps(plan))
+        option = f"--reassignment-json-file {tmp_path / 'plan.json'}"
+        assert "Successfully started" in kafka("reassign-partitions", f"--execute {option}")
+        while "is completed" not in (verified := kafka("reassign-partitions", f"--verify {option}")):
+            assert "still in progress" in verified
+
+    kafka("topics", "--create --topic moved --replica-assignment 2")
+    dev.shell("seq 3 | .venv/bin/streamctl produce moved")
+    reassign([3, 1, 2])
+
+    assert "No partition reassignments found" in kafka("reassign-partitions", "--list")
+    elected = kafka("leader-election", "--election-type preferred --topic moved --partition 0")
+    assert re.search("Successfully completed|Valid replica already elected", elected)
+    assert re.search(r"Leader: 3\s+Replicas: 3,1,2\s", kafka("topics", "--describe --topic moved"))
+    assert streamctl(dev, "consume moved --from earliest -c 3").split() == ["1", "2", "3"]
+
+
+def test_the_quorum_is_described(kafka):
+    status = kafka("metadata-quorum", "describe --status")
+    leader = re.search(r"LeaderId:\s+(\d+)", status)[1]
+
+    assert f'"id": {leader}' in re.search("CurrentVoters:.*", status)[0]
+    assert re.search(
+        rf"^{leader}\s.*\sLeader", kafka("metadata-quorum", "describe --replication"), re.MULTILINE
+    )
+
+
+def test_users_and_quotas_are_managed(dev, kafka):
+    kafka("configs", "--user alice --alter --add-config SCRAM-SHA-512=[iterations=8192,password=secret]")
+    kafka("configs", "--user alice --alter --add-config producer_byte_rate=1048576")
+    kafka("configs", "--client-defaults --alter --add-config consumer_byte_rate=1073741824")
+
+    described = kafka("configs", "--entity-type users --describe")
+    assert "SCRAM-SHA-512=iterations=8192" in described and "producer_byte_rate=1048576.0" in described
+    assert "consumer_byte_rate" in kafka("configs", "--entity-type clients --describe")
+    assert "alice" in streamctl(dev, "user list") and "User:alice" in streamctl(dev, "quota list")
+    kafka("configs", "--user alice --alter --delete-config SCRAM-SHA-512")
+    kafka("configs", "--user alice --alter --delete-config producer_byte_rate")
+    kafka("configs", "--client-defaults --alter --delete-config consumer_byte_rate")
+    assert "alice" not in kafka("configs", "--entity-type users --describe")
+
+
 def test_a_groups_offsets_are_shown_reset_and_deleted(dev, kafka):
     streamctl(dev, "topic create counted --partitions 1")
     dev.shell("seq 10 | .venv/bin/streamctl produce counted")

@@ -85,15 +85,15 @@ def check_user_name(name: str) -> None:
         raise ValueError("the name ANONYMOUS is reserved for callers without credentials")
 
 
-def check_verifier(verifier: ScramVerifier, key_bytes: int = 32) -> None:
+def check_verifier(verifier: ScramVerifier, key_bytes: int = 32, min_salt_bytes: int = 16) -> None:
     if not (
-        16 <= len(verifier.salt) <= 64
+        min_salt_bytes <= len(verifier.salt) <= 64
         and 4_096 <= verifier.iterations <= 100_000
         and len(verifier.stored_key) == len(verifier.server_key) == key_bytes
     ):
         raise ValueError(
-            "SCRAM credentials must have 16 to 64 bytes of salt, 4096 to 100000 iterations and keys of "
-            f"{key_bytes} bytes"
+            f"SCRAM credentials must have {min_salt_bytes} to 64 bytes of salt, 4096 to 100000 iterations "
+            f"and keys of {key_bytes} bytes"
         )
     if verifier.sha512 is not None:
         check_verifier(verifier.sha512, key_bytes=64)

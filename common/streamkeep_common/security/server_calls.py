@@ -37,6 +37,7 @@ _FORWARDED_CALLS: Final = frozenset(
         methods.DESCRIBE_PROCESS_SETTINGS,
         methods.LIST_ACLS,
         methods.ALTER_ACLS,
+        methods.LIST_USERS,
         methods.ALTER_USER,
         methods.LIST_QUOTAS,
         methods.ALTER_QUOTA,

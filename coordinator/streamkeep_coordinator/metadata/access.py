@@ -92,7 +92,7 @@ def _alter_mechanism(image: ClusterImage, request: AlterUserRequest) -> Decision
             raise ValueError(f"the credentials are not those of the SCRAM mechanism {mechanism[:40]!r}")
         if given is not None:
             parts |= given.by_mechanism()
-            check_verifier(parts[mechanism], _KEY_BYTES[mechanism])
+            check_verifier(parts[mechanism], _KEY_BYTES[mechanism], min_salt_bytes=1)  # as in Kafka
     verifier, draft = ScramVerifier.combine(parts), Draft(image)
     if verifier != known:
         _check_room("users", len(image.access.users) + (known is None), MAX_USERS)

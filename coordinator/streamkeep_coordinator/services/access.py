@@ -43,6 +43,7 @@ from streamkeep_proto.v1.authorization_pb2 import (
     ListQuotasResponse,
     ListUsersRequest,
     ListUsersResponse,
+    UserMechanisms,
 )
 
 ACLS_PER_PAGE = 2_000
@@ -138,7 +139,12 @@ def _near_miss(acl: Acl, request: CheckAccessRequest) -> str:
 
 
 def _list_users(image: ClusterImage, _request: ListUsersRequest) -> ListUsersResponse:
-    return ListUsersResponse(names=sorted(image.access.users))
+    users = dict(sorted(image.access.users.items()))
+    mechanisms = (
+        UserMechanisms(iterations={name: part.iterations for name, part in each.by_mechanism().items()})
+        for each in users.values()
+    )
+    return ListUsersResponse(names=list(users), mechanisms=mechanisms)
 
 
 def _list_acls(image: ClusterImage, request: ListAclsRequest) -> ListAclsResponse:

@@ -119,6 +119,7 @@ class ListUsersResponse(_message.Message):
 
     ERROR_FIELD_NUMBER: _builtins.int
     NAMES_FIELD_NUMBER: _builtins.int
+    MECHANISMS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """Absent on success."""
@@ -127,19 +128,68 @@ class ListUsersResponse(_message.Message):
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Sorted."""
 
+    @_builtins.property
+    def mechanisms(self) -> _containers.RepeatedCompositeFieldContainer[Global___UserMechanisms]:
+        """The mechanisms of each user, in the order of `names`. An older coordinator sends none."""
+
     def __init__(
         self,
         *,
         error: _errors_pb2.Error | None = ...,
         names: _abc.Iterable[_builtins.str] | None = ...,
+        mechanisms: _abc.Iterable[Global___UserMechanisms] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "names", b"names"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "mechanisms", b"mechanisms", "names", b"names"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ListUsersResponse: _TypeAlias = ListUsersResponse  # noqa: Y015
+
+@_typing.final
+class UserMechanisms(_message.Message):
+    """The SCRAM mechanisms with which one user can log in."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    @_typing.final
+    class IterationsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    ITERATIONS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def iterations(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The PBKDF2 iteration count by mechanism: SCRAM-SHA-256 or SCRAM-SHA-512."""
+
+    def __init__(
+        self,
+        *,
+        iterations: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["iterations", b"iterations"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UserMechanisms: _TypeAlias = UserMechanisms  # noqa: Y015
 
 @_typing.final
 class AlterAclsRequest(_message.Message):

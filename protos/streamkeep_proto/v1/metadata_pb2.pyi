@@ -1068,7 +1068,7 @@ class UserRecord(_message.Message):
     name: _builtins.str
     """Its principal is `User:` and this name."""
     salt: _builtins.bytes
-    """16 to 64 random bytes."""
+    """16 to 64 random bytes, or fewer if a Kafka client chose them."""
     iterations: _builtins.int
     """The PBKDF2 iteration count, at least 4096."""
     stored_key: _builtins.bytes

@@ -20,7 +20,16 @@ from pathlib import Path
 from unittest.mock import patch
 
 from streamkeep.testing import Cluster
-from tests.ecosystem.trial import apicurio, clients, flink, franz_go, kafka_streams, mirrormaker, spark
+from tests.ecosystem.trial import (
+    apicurio,
+    clients,
+    flink,
+    franz_go,
+    kafka_streams,
+    mirrormaker,
+    older_clients,
+    spark,
+)
 from tests.ecosystem.trial.harness import INSTALLED, Program, Trial
 
 PROGRAMS = {
@@ -28,6 +37,10 @@ PROGRAMS = {
     for program in (
         clients.SARAMA,
         clients.KAFKAJS,
+        older_clients.KAFKA_GO,
+        older_clients.OLD_SARAMA,
+        older_clients.KAFKA_PYTHON,
+        older_clients.FAUST,
         franz_go.GROUP_ETL,
         franz_go.TRANSACTION_ETL,
         spark.SPARK,
@@ -44,7 +57,9 @@ def check(program: Program, logs: Path) -> str:
         folder = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="streamkeep-ecosystem-")))
         # The cluster's directory is created inside the run's folder, so that its logs can be found.
         with patch.object(tempfile, "tempdir", str(folder)):
-            cluster = cleanup.enter_context(Cluster(processes=True, kafka=True, brokers=3))
+            cluster = cleanup.enter_context(
+                Cluster(processes=True, kafka=True, brokers=3, secure=program.is_secure)
+            )
         cleanup.callback(keep_server_logs, folder, logs)
         return program.check(Trial(cluster, folder, logs, cleanup))
 

@@ -31,6 +31,7 @@ class Program:
     version: str
     install: Callable[[], None]
     check: Callable[[Trial], str]
+    is_secure: bool = False
 
 
 class Process:

@@ -16,6 +16,7 @@ import traceback
 from collections import Counter
 from contextlib import contextmanager, suppress
 from itertools import count
+from unittest.mock import patch
 
 from aiokafka.record.default_records import _DefaultRecordBatchPy as ReferenceBatch
 
@@ -193,7 +194,7 @@ def fuzz_logins(seed, inputs=60):
             client, mechanism = world.connect(), rng.choice(list(tokens))
             await client.call(SASL_HANDSHAKE, SaslHandshakeRequest(mechanism=mechanism), 0)
             for _ in range(2):
-                token = damaged(tokens[mechanism], rng)
+                token = rng.choice([tokens[mechanism], damaged(tokens[mechanism], rng)])
                 data = len(token).to_bytes(4) + token
                 client.writer.write(damaged(data, rng) if rng.random() < 0.3 else data)
             client.send(METADATA, MetadataRequest(topics=[]))
@@ -205,9 +206,12 @@ def fuzz_logins(seed, inputs=60):
             await client.close()
 
     listener = {"tls_mode": "off", "authentication": "scram", "sasl_plaintext": "on"}
-    with _logged_errors() as errors:
+    # The settings would insist on certificates between the servers, which the simulator lacks.
+    with _logged_errors() as errors, patch("streamkeep_common.settings.listeners._check"):
         run_kafka_world(
-            story, seed=seed, broker_settings={f"listeners.kafka.{k}": v for k, v in listener.items()}
+            story,
+            seed=seed,
+            broker_settings={f"listeners.kafka.{k}": v for k, v in listener.items()},
         )
     assert not errors, "\n".join(errors)
     return counts

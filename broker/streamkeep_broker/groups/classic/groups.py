@@ -18,11 +18,15 @@ from streamkeep_broker.groups.classic.requests import Identity, Join, Joined, Jo
 from streamkeep_broker.groups.describe import classic_partitions, list_partitions, ms_since, state_of
 from streamkeep_broker.groups.group import CONSUMER, ClassicMember
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
+from streamkeep_broker.hosting.host import TICK_S
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnsupportedFeatureError
 from streamkeep_common.image import KAFKA_FEATURE_LEVEL
 from streamkeep_proto.v1.groups_pb2 import ClassicGroupInfo, GroupInfo, MemberInfo, Subscription
 
 T = TypeVar("T")
+
+EXPIRY_SLACK_S = 0.05
+"""How long after its session has ended a member is removed, so that one pass removes many."""
 
 _logger = logging.getLogger(__name__)
 
@@ -39,6 +43,7 @@ class ClassicGroups:
         self._clock = environment.clock
         self._machines: dict[str, ClassicGroup] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._expiry_timers: dict[str, asyncio.TimerHandle] = {}
 
     # --- lifecycle ---
 
@@ -55,19 +60,30 @@ class ClassicGroups:
 
     def stop(self, error: StreamkeepError) -> None:
         """Fail all waiting requests with `error`."""
-        for timer in self._timers.values():
-            timer.cancel()
-        self._timers.clear()
+        for timers in (self._timers, self._expiry_timers):
+            while timers:
+                timers.popitem()[1].cancel()
         machines, self._machines = self._machines, {}
         for machine in machines.values():
             machine.stop(error)
 
     def tick(self) -> None:
         """Enforce timeouts and retry failed writes."""
-        for name, machine in list(self._machines.items()):
-            self._try(machine.tick, name)
-            if machine.is_idle:
-                del self._machines[name]
+        for name in list(self._machines):
+            self._tick(name)
+
+    def _tick(self, name: str) -> None:
+        """Enforce a group's timeouts, and do so again if a session ends before the host's next tick."""
+        if (timer := self._expiry_timers.pop(name, None)) is not None:
+            timer.cancel()
+        if (machine := self._machines.get(name)) is None:
+            return
+        self._try(machine.tick, name)
+        if machine.is_idle:
+            del self._machines[name]
+        elif 0 < (left_s := machine.next_expiry_s() - self._clock.monotonic()) < TICK_S:
+            delay_s = left_s + EXPIRY_SLACK_S
+            self._expiry_timers[name] = asyncio.get_running_loop().call_later(delay_s, self._tick, name)
 
     # --- requests ---
 

@@ -471,6 +471,17 @@ class ClassicGroup:
         if is_waiting and (now.s - self.phase_started_s) * 1000 >= self.rebalance_timeout_ms:
             self._end_phase(now)
 
+    def next_expiry_s(self) -> float:
+        """Return when the first session ends unless it is renewed, or 0 if there is no session."""
+        return min(
+            (
+                self.last_seen_s[member_id] + member.about.session_timeout_ms / 1000
+                for member_id, member in self._members.items()
+                if not self.is_waiting(member_id)
+            ),
+            default=0.0,
+        )
+
     def _end_phase(self, now: Now) -> None:
         """End a rebalance phase that has timed out, and continue without the members that did not respond.
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 from typing import Final
 
 from streamkeep_broker.kafka.call import Call
-from streamkeep_broker.kafka.forwarding import Failure, Forwarder
+from streamkeep_broker.kafka.forwarding import Failure, Forwarder, cluster_denial
 from streamkeep_broker.kafka.handlers.topics import distinct
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
 from streamkeep_broker.kafka.wire import users as wire
@@ -14,9 +15,10 @@ from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_common import methods
 from streamkeep_common.authorization.terms import ALTER, CLUSTER, DESCRIBE
 from streamkeep_common.authorization.validation import check_user_name, check_verifier
-from streamkeep_common.image import ClusterImage, ScramVerifier
+from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.image import ScramVerifier
 from streamkeep_common.security import scram
-from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest
+from streamkeep_proto.v1.authorization_pb2 import AlterUserRequest, ListUsersRequest
 from streamkeep_proto.v1.metadata_pb2 import UserRecord
 
 MIN_ITERATIONS: Final = 4_096
@@ -27,6 +29,8 @@ _MECHANISMS: Final = {1: scram.MECHANISM, 2: scram.SHA_512}
 _DUPLICATE: Final = Failure(ErrorCode.DUPLICATE_RESOURCE, "The user is listed more than once.")
 _NOT_FOUND: Final = Failure(ErrorCode.RESOURCE_NOT_FOUND, "The user has no such credential.")
 
+_Iterations = Mapping[str, int]
+"""The iteration count of each mechanism that a user has."""
 _Change = wire.ScramCredentialDeletion | wire.ScramCredentialUpsertion
 
 
@@ -38,14 +42,13 @@ class UserHandlers(Handlers):
         self, request: wire.DescribeUserScramCredentialsRequest, call: Call
     ) -> wire.DescribeUserScramCredentialsResponse:
         names, duplicates = distinct((each.name, each.name) for each in request.users or ())
-        image = await Forwarder(self.broker).image_for(call, DESCRIBE)
-        if isinstance(image, Failure):
+        users = cluster_denial(call, DESCRIBE) or await self._list(call)
+        if isinstance(users, Failure):
             return wire.DescribeUserScramCredentialsResponse(
-                error_code=image.code,
-                error_message=image.message,
-                results=[_described(name, image) for name in names],
+                error_code=users.code,
+                error_message=users.message,
+                results=[_described(name, users) for name in names],
             )
-        users = image.access.users
         return wire.DescribeUserScramCredentialsResponse(
             results=[
                 _described(name, _DUPLICATE if name in duplicates else users.get(name) or _NOT_FOUND)
@@ -62,19 +65,13 @@ class UserHandlers(Handlers):
     ) -> wire.AlterUserScramCredentialsResponse:
         forwarder, listed = Forwarder(self.broker), list[_Change]((*request.deletions, *request.upsertions))
         changes, duplicates = distinct((each.name, each) for each in listed)
-        image = await forwarder.image_for(call, ALTER)
-        if not isinstance(image, Failure):
-            image = forwarder.check_level("changing a SCRAM credential") or image
+        refusal = cluster_denial(call, ALTER) or forwarder.check_level("changing a SCRAM credential")
+        users = refusal or await self._list(call)
         outcomes = await forwarder.call_each(
             methods.ALTER_USER,
-            [
-                image
-                if isinstance(image, Failure)
-                else _DUPLICATE
-                if each.name in duplicates
-                else _native(each, image)
-                for each in changes
-            ],
+            [users] * len(changes)
+            if isinstance(users, Failure)
+            else [_DUPLICATE if each.name in duplicates else _native(each, users) for each in changes],
             call.info,
         )
         return wire.AlterUserScramCredentialsResponse(
@@ -86,22 +83,33 @@ class UserHandlers(Handlers):
             ]
         )
 
+    async def _list(self, call: Call) -> dict[str, _Iterations] | Failure:
+        """Fetch the users from the coordinator, because not every broker receives them."""
+        try:
+            listed = await Forwarder(self.broker).call(methods.LIST_USERS, ListUsersRequest(), call.info)
+        except StreamkeepError as error:
+            return Failure.of_cluster(error)
+        if len(listed.mechanisms) != len(listed.names):
+            return Failure(
+                ErrorCode.UNSUPPORTED_VERSION, "the active coordinator is too old to describe users"
+            )
+        return {name: each.iterations for name, each in zip(listed.names, listed.mechanisms, strict=True)}
 
-def _described(name: str, found: ScramVerifier | Failure) -> wire.DescribeUserScramCredentialsResult:
+
+def _described(name: str, found: _Iterations | Failure) -> wire.DescribeUserScramCredentialsResult:
     if isinstance(found, Failure):
         return wire.DescribeUserScramCredentialsResult(
             user=name, error_code=found.code, error_message=found.message
         )
-    parts = found.by_mechanism()
     infos = [
-        wire.CredentialInfo(mechanism=code, iterations=parts[mechanism].iterations)
+        wire.CredentialInfo(mechanism=code, iterations=found[mechanism])
         for code, mechanism in _MECHANISMS.items()
-        if mechanism in parts
+        if mechanism in found
     ]
     return wire.DescribeUserScramCredentialsResult(user=name, credential_infos=infos)
 
 
-def _native(change: _Change, image: ClusterImage) -> AlterUserRequest | Failure:
+def _native(change: _Change, users: Mapping[str, _Iterations]) -> AlterUserRequest | Failure:
     name, mechanism = change.name, _MECHANISMS.get(change.mechanism)
     try:
         check_user_name(name)
@@ -111,8 +119,7 @@ def _native(change: _Change, image: ClusterImage) -> AlterUserRequest | Failure:
             return AlterUserRequest(user=_record(change, mechanism), only_mechanism=mechanism)
     except ValueError as error:
         return Failure(ErrorCode.UNACCEPTABLE_CREDENTIAL, str(error))
-    known = image.access.users.get(name)
-    if known is None or mechanism not in known.by_mechanism():
+    if mechanism not in users.get(name, ()):
         return _NOT_FOUND
     return AlterUserRequest(user=UserRecord(name=name), only_mechanism=mechanism)
 
@@ -125,7 +132,7 @@ def _record(change: wire.ScramCredentialUpsertion, mechanism: str) -> UserRecord
     if len(change.salted_password) != key_bytes:
         raise ValueError(f"a salted password for {mechanism} must have {key_bytes} bytes")
     part = scram.verifier_of_salted(mechanism, change.salted_password, change.salt, change.iterations)
-    check_verifier(part, key_bytes)
+    check_verifier(part, key_bytes, min_salt_bytes=1)
     verifier = ScramVerifier.combine({mechanism: part})
     assert verifier is not None
     return verifier.to_record(change.name)

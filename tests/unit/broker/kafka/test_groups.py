@@ -17,6 +17,7 @@ from streamkeep_common.errors import InconsistentGroupProtocolError
 from tests.support.kafka.cluster import InProcessKafkaCluster
 from tests.support.kafka.group_member import RawMember, commit, committed
 from tests.support.kafka.raw_client import RawClient
+from tests.support.kafka.simulated import run_kafka_world
 
 _numbers = itertools.count()
 
@@ -305,3 +306,19 @@ async def test_sdk_consumers_and_classic_members_take_turns_and_share_offsets(cl
         assert decode_assignment(described.member_assignment) == {"returns": (0,)}
     await RawMember(client, group).start()
     assert await committed(client, group, [("returns", 0)]) == [2]
+
+
+def test_a_static_member_is_removed_as_soon_as_its_session_ends():
+    async def story(world):
+        client = world.connect()
+        while (await client.call(wire.FIND_COORDINATOR, wire.FindCoordinatorRequest(key="g"), 0)).error_code:
+            await world.sleep(0.1)
+        await world.sleep(5)
+        for session_ms in (2_000, 2_170, 2_340):  # The host's ticks cannot suit them all.
+            member = RawMember(client, "g", instance_id="static")
+            await member.join_once(session_timeout_ms=session_ms)
+            await member.sync({member.member_id: b""})
+            await world.sleep(session_ms / 1_000 + 0.1)
+            assert await member.heartbeat() == ErrorCode.UNKNOWN_MEMBER_ID
+
+    run_kafka_world(story)

@@ -119,7 +119,8 @@ async def test_a_broker_that_is_cut_off_does_not_claim_that_nothing_is_being_mov
 
 @three_brokers
 async def test_preferred_leaders_are_elected_where_that_is_needed_and_possible(world, client):
-    await create(client, {0: [1, 2], 1: [1, 2], 2: [3, 1], 3: [3]})
+    await create(client, {0: [1, 2], 1: [1, 2], 2: [3, 1], 3: [3, 1]})
+    assert await reassign(client, {3: [3]}) == [0]
     world.brokers[3].cut_power()
     await world.sleep(15)
     assert await reassign(client, {0: [2, 1]}) == [0]
