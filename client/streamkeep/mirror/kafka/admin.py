@@ -107,7 +107,7 @@ class KafkaAdmin:
     async def sees_all_groups(self) -> bool:
         """Return whether Kafka lists every group, rather than only those that the link may describe."""
         future = self._client.describe_cluster(include_authorized_operations=True, request_timeout=TIMEOUT_S)
-        return _allows((await self._result(future)).authorized_operations, AclOperation.DESCRIBE)
+        return AclOperation.DESCRIBE in ((await self._result(future)).authorized_operations or ())
 
     async def topic_names(self) -> list[str]:
         listing = asyncio.to_thread(self._client.list_topics, timeout=TIMEOUT_S)
@@ -206,15 +206,11 @@ class KafkaAdmin:
 
 
 def _problem_of(topic: Any) -> str:
-    if not _allows(topic.authorized_operations, AclOperation.READ):
+    # Kafka before 2.3 lists no operations. The fetch then shows a refusal.
+    if topic.authorized_operations and AclOperation.READ not in topic.authorized_operations:
         return "Kafka's ACLs do not let the link read it"
     offline = [each.id for each in topic.partitions if each.leader is None or each.leader.id < 0]
     return f"partition {min(offline)} has no leader in Kafka" if offline else ""
-
-
-def _allows(operations: Collection[AclOperation] | None, wanted: AclOperation) -> bool:
-    """`operations` is None if Kafka is too old to list them. The request itself then shows a refusal."""
-    return operations is None or wanted in operations or AclOperation.ALL in operations
 
 
 def _id_bytes(uuid: Any) -> bytes:
