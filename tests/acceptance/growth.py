@@ -21,10 +21,10 @@ from streamkeep import Admin, Consumer, Producer
 from tests.support.cli.program import STREAMCTL, Streamctl
 from tests.support.processes.cluster import Cluster
 
-TOPICS = {"orders": 24, "clicks": 6}
-BACKLOG = 3_000
-RECORD_BYTES = 10_000
-RATE = "8MiB"
+TOPICS = {"bulk": 2, "clicks": 6, "orders": 24}
+BULK_RECORDS, BULK_BYTES = 100, 500_000
+"""The partitions of `bulk` take several seconds to copy at RATE, which leaves time to disturb them."""
+RATE = "32MiB"
 
 
 class Trial:
@@ -34,9 +34,9 @@ class Trial:
         self.sent = []
         self.numbers = itertools.count()
 
-    async def send(self, size):
-        number, topic = next(self.numbers), self.rng.choice(list(TOPICS))
-        partition = self.rng.randrange(TOPICS[topic])
+    async def send(self, topic, size):
+        number = next(self.numbers)
+        partition = number % TOPICS[topic]
         value = b"%d " % number + os.urandom(size)
         self.sent.append(
             (topic, partition, number, await self.producer.send(topic, value, partition=partition))
@@ -44,7 +44,7 @@ class Trial:
 
     async def traffic(self):
         while True:
-            await self.send(100)
+            await self.send(self.rng.choice(list(TOPICS)), 100)
             await asyncio.sleep(0.01)
 
     async def start(self, *words):
@@ -67,13 +67,13 @@ class Trial:
         print("  streamctl", *words, flush=True)
         await self.end(await self.start(*words), code)
 
-    async def rebalance_until_copying(self):
-        """Start a rebalance, and return its process and a move that is in progress."""
-        print(f"  streamctl cluster rebalance --yes --rate {RATE}", flush=True)
-        process = await self.start("cluster", "rebalance", "--yes", "--rate", RATE, "--timeout", "90")
-        while not (moves := [each for each in await self.admin.list_reassignments() if each.adding]):
+    async def rebalance_until_copying(self, rate=RATE):
+        """Start a rebalance, and return its process and a large move that is in progress."""
+        print(f"  streamctl cluster rebalance --yes --rate {rate}", flush=True)
+        process = await self.start("cluster", "rebalance", "--yes", "--rate", rate, "--timeout", "90")
+        while not (moves := [each for each in await self.admin.list_reassignments(["bulk"]) if each.adding]):
             assert process.returncode is None, "the rebalance ended before a move was seen"
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0.05)
         return process, moves[0]
 
     async def rebalance_through_a_kill(self):
@@ -103,11 +103,13 @@ class Trial:
         for number in (4, 5, 6):
             await self.cluster.start(self.cluster.brokers[number])
         await self.streamctl("cluster", "rebalance", code=2)
-        process, _ = await self.rebalance_until_copying()
+        process, move = await self.rebalance_until_copying("1MiB")
         process.send_signal(signal.SIGINT)
         await self.end(process, 130)
         await self.streamctl("cluster", "rebalance", "--cancel", "--yes")
         assert not await self.admin.list_reassignments()
+        reverted = (await self.admin.describe_topic("bulk")).partitions[move.topic_partition.partition]
+        assert sorted(reverted.replicas) == [1, 2, 3]
         await self.rebalance_through_a_kill()
         await self.check_even(range(1, 7))
 
@@ -150,8 +152,8 @@ async def main(folder, seed):
         for topic, partitions in TOPICS.items():
             await admin.create_topic(topic, partitions=partitions)
         trial = Trial(cluster, admin, producer, random.Random(seed))
-        for _ in range(BACKLOG):
-            await trial.send(RECORD_BYTES)
+        for _ in range(BULK_RECORDS):
+            await trial.send("bulk", BULK_BYTES)
         await producer.flush()
         await admin.alter_group_offsets("billing", {("orders", 0): 7})
         async with asyncio.TaskGroup() as tasks:

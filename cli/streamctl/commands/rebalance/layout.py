@@ -40,6 +40,8 @@ class Layout:
         self.topic_replicas: Counter[tuple[str, int]] = Counter()
         self.topic_leaders: Counter[tuple[str, int]] = Counter()
         self.successors: defaultdict[int, Counter[int]] = defaultdict(Counter)
+        self._rack_lists: defaultdict[int, Counter[tuple[str | int, ...]]] = defaultdict(Counter)
+        """For each broker, how many of its partitions use each list of racks."""
         for at in range(len(partitions)):
             self._count(at, 1)
 
@@ -56,7 +58,9 @@ class Layout:
         self.topic_leaders[topic, leader] += sign
         if followers:
             self.successors[leader][followers[0]] += sign
+        racks = tuple(self.racks.of(replicas))
         for each in replicas:
+            self._rack_lists[each][racks] += sign
             self.replica_counts[each] += sign
             self.bytes[each] += sign * size_bytes
             self.topic_replicas[topic, each] += sign
@@ -65,6 +69,12 @@ class Layout:
                 index[at] = None
             else:
                 del index[at]
+
+    def racks_allow_any(self, source: int, destination: int) -> bool:
+        """Return whether racks let any replica move between these brokers, without a scan of partitions."""
+        old, new = self.racks.of((source, destination))
+        lists = self._rack_lists[source].items()
+        return old == new or any(count and racks.count(new) < racks.count(old) for racks, count in lists)
 
     def moved(self, at: int, source: int, destination: int) -> Replicas:
         """Return a partition's replicas with `destination` in the place of `source`."""

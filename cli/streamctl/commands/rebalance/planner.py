@@ -106,7 +106,8 @@ def _move_best(layout: Layout, at: int, sources: Sequence[int], least_gain: int)
 
 
 def _movable(layout: Layout, source: int, destination: int) -> Iterator[int]:
-    return (at for at in layout.held[source] if layout.racks.allows(layout.replicas[at], source, destination))
+    held = layout.held[source] if layout.racks_allow_any(source, destination) else ()
+    return (at for at in held if layout.racks.allows(layout.replicas[at], source, destination))
 
 
 def _replica_move(layout: Layout, source: int, destination: int) -> Edit | None:
@@ -190,6 +191,7 @@ def _even_bytes(layout: Layout) -> None:
         source = max(unsettled, key=layout.bytes.__getitem__)
         tolerated = max(TOLERATED_BYTES, TOLERATED_BYTES_SHARE * layout.bytes[source])
         emptier = [each for each in unsettled if layout.bytes[source] - layout.bytes[each] > tolerated]
+        emptier = [each for each in emptier if layout.racks_allow_any(source, each)]
         emptier.sort(key=layout.bytes.__getitem__)
         if not any(_apply_first(layout, _exchanges(layout, source, each)) for each in emptier):
             unsettled.remove(source)
