@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-mirror
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-mirror bench-scale
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -57,6 +57,10 @@ bench-console: setup ## The console's response times and memory with 1,000 topic
 
 bench-metadata: setup ## The metadata state machine with 10,000 and 200,000 partitions
 	$(BIN)/python -m tests.bench.metadata_scale
+
+# SIZE=0.05 is a quick check. ROWS is any of partitions, topics, groups, clients, segments, producers, members, brokers and plan.
+bench-scale: setup ## Costs at the usual size and at ten times that, and their ratios (SIZE, ROWS)
+	$(BIN)/python -m tests.bench.scale --size $(or $(SIZE),1) $(ROWS)
 
 bench-memory: setup ## Memory when idle, with 2,000 partitions, and under 200 producers
 	$(BIN)/python -m tests.acceptance.memory
