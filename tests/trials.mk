@@ -1,5 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
+	streams-differential streams-foreign-keys newest-python \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants \
 	mirror disaster growth
 
@@ -59,6 +60,15 @@ streams-flights: setup ## Flights through a Streams application that is killed a
 
 streams-soak: setup ## Random Streams topologies under kills, compared with a model (FROM, SEEDS)
 	$(BIN)/python -m tests.acceptance.streams.topologies $(or $(FROM),0) $(or $(SEEDS),50)
+
+streams-differential: setup ## Generated topologies against Kafka Streams' TopologyTestDriver (CASES, FROM)
+	$(BIN)/python -m tests.ecosystem.streams $(or $(CASES),1000) $(or $(FROM),0)
+
+streams-foreign-keys: setup ## Flights joined to changing planes while a process is killed (FILE, PLANES)
+	$(BIN)/python -m tests.acceptance.streams.planes $(if $(FILE),"$(FILE)" $(if $(PLANES),"$(PLANES)"))
+
+newest-python: setup ## The tests of consumer loops on another Python; needs micromamba (VERSION, SEEDS)
+	tests/acceptance/newest_python.sh $(or $(VERSION),3.14) $(or $(SEEDS),20)
 
 connect-verify: setup ## connect verify on a large table under a running writer (ROWS)
 	tests/connectors/servers.sh postgresql
