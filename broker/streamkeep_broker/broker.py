@@ -11,7 +11,8 @@ from contextlib import AsyncExitStack
 from streamkeep_broker.broker_services import BrokerServices
 from streamkeep_broker.log.background.heavy_work import HeavyWork
 from streamkeep_broker.log.directories.directory import LogDirectory
-from streamkeep_broker.log.manager import LogManager
+from streamkeep_broker.log.manager import STOP_TIMEOUT_PER_LOG_S, STOP_TIMEOUT_S, LogManager
+from streamkeep_broker.metadata.remembering import Remembering
 from streamkeep_broker.metadata.session import Session
 from streamkeep_broker.metadata.watch import MetadataWatch
 from streamkeep_broker.metrics import BrokerMetrics
@@ -53,6 +54,8 @@ class Broker:
     log directories belong to another cluster, or the cluster's feature level is not supported. `origins`
     records where each non-default setting came from.
     """
+
+    _had_extra_stop = False
 
     def __init__(
         self,
@@ -97,6 +100,7 @@ class Broker:
 
     def _assemble_metadata(self) -> None:
         """Create the session with the active coordinator, and the watch on its metadata log."""
+        self._remembering = Remembering(self.logs, clock=self._clock, on_failure=self._on_failure)
         self.session = Session(
             coordinators=self._coordinators,
             network=self._network,
@@ -105,6 +109,7 @@ class Broker:
             registration=self._registration,
             heartbeat=self._heartbeat,
             on_registered=self._registered,
+            on_allocated=self._remembering.wait_for_ids,
             on_time=self.logs.retention_clock.coordinator_reports,
             on_failure=self._on_failure,
         )
@@ -193,6 +198,7 @@ class Broker:
 
     def _export_metrics(self) -> None:
         self.metrics.watch_directories(self.logs.directories)
+        self.metrics.watch_logs(self.logs)
         self.metrics.watch(partitions=self.partitions, budget=self.budget, session=self.session)
         self.metrics.replicas.watch(self.partitions, self.replicas.following)
         self.logs.on_flush = self.metrics.flushed
@@ -210,8 +216,7 @@ class Broker:
         listen address is unavailable.
         """
         try:
-            await self.logs.start()
-            self._started.push_async_callback(self.logs.stop)
+            await self._start_logs()
             self._running_clock.start()
             self._started.callback(self._running_clock.stop)
             self._access.start()
@@ -244,6 +249,11 @@ class Broker:
             await self.stop()
             raise
 
+    async def _start_logs(self) -> None:
+        await self.logs.start()
+        self._started.push_async_callback(self.logs.stop)
+        self._started.push_async_callback(self._remembering.stop)
+
     @property
     def is_ready(self) -> bool:
         """Whether a rolling restart may proceed: this broker is unfenced, and each of its replicas has
@@ -256,6 +266,14 @@ class Broker:
     async def stop(self) -> None:
         """Shut down: transfer leadership, close the streams, flush the logs and record a clean shutdown."""
         await self._started.aclose()
+
+    def extra_stop_s(self) -> float:
+        """Return how much more time the shutdown gets: once in proportion to the number of replicas, and then
+        for as long as the logs are being flushed and closed.
+        """
+        extra_s = 0.0 if self._had_extra_stop else len(self.logs) * STOP_TIMEOUT_PER_LOG_S
+        self._had_extra_stop = True
+        return max(extra_s, STOP_TIMEOUT_S) if self.logs.is_closing else extra_s
 
     async def _close_streams(self, listener: Listener) -> None:
         """Answer the pending requests, and then close every stream.
@@ -288,6 +306,7 @@ class Broker:
             clean_start=self.logs.clean_start,
             cluster_epoch=self.logs.cluster_epoch,
             listeners=self._listeners.further,
+            seen=self._remembering.seen,
         )
 
     async def _registered(self, registered: BrokerRegistered, address: str) -> None:
@@ -350,11 +369,13 @@ class Broker:
     def _apply_entry(self, delta: ImageDelta) -> None:
         if self._begun_at is not None:
             self.partitions.apply_entry(delta)
+            self._remembering.acted_on(delta.after)
         self._image_changed(delta)
 
     def _apply_snapshot(self, delta: ImageDelta) -> None:
         if self._begun_at is not None:
             self.partitions.apply_snapshot(delta)
+            self._remembering.acted_on(delta.after)
         self._image_changed(delta)
 
     def _image_changed(self, delta: ImageDelta) -> None:
@@ -371,6 +392,7 @@ class Broker:
         if self._begun_at is None:
             self._begun_at = self._clock.monotonic()
             self.partitions.begin(self.watch.image)
+            self._remembering.acted_on(self.watch.image)
             self._catching_up.begin(self.watch.image)
         else:
             self._catching_up.image_changed(delta)

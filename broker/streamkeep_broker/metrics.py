@@ -11,6 +11,7 @@ from streamkeep_broker.groups.lag import TopicLag
 from streamkeep_broker.log.background.cleaner import Cleaner, Passed
 from streamkeep_broker.log.background.scrubber import Scrubber
 from streamkeep_broker.log.directories.directory import LogDirectory
+from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.metadata.session import Session
 from streamkeep_broker.queue_metrics import QueueMetrics
 from streamkeep_broker.replica_metrics import ReplicaMetrics
@@ -78,6 +79,19 @@ class BrokerMetrics:
         )
         gauge("scrubbed_bytes", "Log bytes checked for corruption since startup").set_function(
             lambda: scrubber.read_bytes
+        )
+
+    def watch_logs(self, logs: LogManager) -> None:
+        """Export the numbers of remembered producers and of orphaned logs."""
+        gauge = self._metrics.gauge
+        gauge("producer_ids", "Remembered producers, counted once for each partition").set_function(
+            logs.producer_limit.count
+        )
+        gauge(
+            "evicted_producer_ids", "Producers forgotten since startup because of max_producer_ids"
+        ).set_function(lambda: logs.producer_limit.evicted)
+        gauge("orphaned_logs", "Logs that are kept although the cluster no longer knows them").set_function(
+            lambda: sum(len(each.orphaned) for each in logs.open_directories)
         )
 
     def flushed(self, seconds: float) -> None:

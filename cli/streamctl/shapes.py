@@ -557,6 +557,8 @@ LINES = {
 UNPROMISED = {
     "demo": "The demo's measurements.",
     "console": "The console's link.",
+    "broker inventory": "Each log directory with its cluster, its broker and its logs.",
+    "coordinator rebuild": "The cluster's id and new epoch, and the brokers and topics that were found.",
     "coordinator recover": "The coordinators that are dropped, and the state that is kept.",
     "broker undrain": "Nothing.",
     "connect worker": "Nothing.",

@@ -5,6 +5,7 @@ Coordinators, brokers and mirror links (the processes that copy the records) sha
 
 from __future__ import annotations
 
+from hashlib import sha256
 from typing import Final
 
 from streamkeep_common.errors import ReadOnlyTopicError, StaleMirrorVersionError, UnknownMirrorVersionError
@@ -30,6 +31,11 @@ OWN_PRODUCER_IDS: Final = range(1 << 38, 1 << 39)
 If all clusters counted from 1, a Kafka producer that fails over to another cluster could share its id with a
 producer there, and their batches would be dropped as each other's duplicates.
 """
+
+
+def first_own_producer_id(cluster_id: str) -> int:
+    """Return the point in `OWN_PRODUCER_IDS` from which this cluster counts. It differs for each cluster."""
+    return OWN_PRODUCER_IDS[int.from_bytes(sha256(cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)]
 
 
 def state_name(state: TopicState.ValueType) -> str:

@@ -116,6 +116,10 @@ class ActiveTasks:
             raise self._controller.refusal()
         return self._session_manager
 
+    async def unheard_brokers(self) -> set[int]:
+        """Return the brokers that this coordinator, if it is active, knows to be live only from its log."""
+        return set() if self._session_manager is None else await self._session_manager.unheard_brokers()
+
     def automatic_elections(self) -> AutomaticElections:
         """Return the task that runs automatic leader elections.
 

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from collections import deque
 
-from streamkeep_common.image import ClusterImage, apply
+from streamkeep_common.image import ClusterImage
+from streamkeep_common.image.history import apply_entry
 from streamkeep_coordinator.entry_feed import EntryFeed
 from streamkeep_proto.v1.metadata_pb2 import MetadataEntry
 
@@ -68,7 +69,7 @@ class Images:
             image = self._pending.popleft()
             assert image.index == entry.index, f"entry {entry.index} was proposed as {image.index}"
         else:
-            image, _ = apply(self.committed, entry.records, entry.index)
+            image, _ = apply_entry(self.committed, entry)
         self.committed = image
         self.committed_term = entry.term
         self.feed.append(entry, size)

@@ -104,6 +104,7 @@ def _image(found: Recovered) -> tuple[ClusterImage, int]:
         return ClusterImage(), 0
     builder = SnapshotBuilder()
     for chunk in found.snapshot_chunks:
+        builder.add_terms(chunk)
         builder.add(chunk.records)
     return builder.finish(found.snapshot.index), found.snapshot.term
 

@@ -90,6 +90,12 @@ class SessionManager:
         """Wait for the tasks that `end` cancelled to finish."""
         await self._tasks.wait_ended()
 
+    async def unheard_brokers(self) -> set[int]:
+        """Return the unfenced brokers that have not found this coordinator, once they have had time to."""
+        while self.sessions.is_reopening(self._clock.monotonic()) and self.sessions.unheard():
+            await self._clock.sleep(TICK_S)
+        return self.sessions.unheard() if self.ended_by is None else set()
+
     async def run_to_end(self, work: Callable[[], Awaitable[None]]) -> None:
         """Await `work` and propagate its error. The work completes even if the caller is cancelled."""
         outcome: asyncio.Future[StreamkeepError | None] = asyncio.get_running_loop().create_future()

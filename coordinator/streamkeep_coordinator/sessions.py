@@ -108,6 +108,18 @@ class Sessions:
         session = self._sessions.get(broker_id)
         return None if session is None else session.state
 
+    def unheard(self) -> set[int]:
+        """Return the unfenced brokers that have not registered since this coordinator became active."""
+        return {
+            each.broker_id
+            for each in self._sessions.values()
+            if each.state is State.AWAITED and not each.has_registered_again
+        }
+
+    def is_reopening(self, now: float) -> bool:
+        """Return whether this coordinator became active so recently that brokers are still looking for it."""
+        return now < self._started_at + self._times.reopen_s
+
     def await_broker(self, broker_id: int, broker_epoch: int, incarnation_id: bytes) -> None:
         """Start waiting for a broker that was unfenced when this coordinator became active."""
         self._awaited += 1

@@ -29,11 +29,9 @@ def snapshot_chunks(image: ClusterImage, term: int) -> Iterator[MetadataSnapshot
     """Yield the cluster metadata as one or more snapshot messages of at most `CHUNK_RECORDS` records."""
     records = to_records(image)
     chunk = list(islice(records, CHUNK_RECORDS))
-    while True:
+    yield MetadataSnapshot(index=image.index, term=term, records=chunk, terms=image.terms)
+    while chunk := list(islice(records, CHUNK_RECORDS)):
         yield MetadataSnapshot(index=image.index, term=term, records=chunk)
-        chunk = list(islice(records, CHUNK_RECORDS))
-        if not chunk:
-            return
 
 
 class Snapshotter:

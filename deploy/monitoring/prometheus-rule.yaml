@@ -109,6 +109,10 @@ spec:
       expr: streamkeep_log_dir_state{state="read_only"} == 1
       labels: {severity: critical}
       annotations: {summary: "{{ $labels.path }} of {{ $labels.instance }} is full: it takes no records"}
+    - alert: StreamkeepOrphanedLogs
+      expr: streamkeep_orphaned_logs > 0
+      labels: {severity: warning}
+      annotations: {summary: "{{ $labels.instance }} keeps logs that the recovered cluster does not know"}
     - alert: StreamkeepDiskFailed
       expr: streamkeep_log_dir_state{state="offline"} == 1
       labels: {severity: critical}

@@ -69,6 +69,7 @@ class LogMaintenance:
             for log_dir in self._directories
             for every_ms, work in self._rounds
         ]
+        self._tasks += [asyncio.create_task(self._checkpoint_when_due(each)) for each in self._directories]
 
     async def stop(self) -> None:
         """Cancel the periodic maintenance tasks, interrupting any job that is running."""
@@ -106,6 +107,7 @@ class LogMaintenance:
                 await asyncio.sleep(0)
         if unneeded:
             await log_dir.release(unneeded)
+        await log_dir.forget_removed_orphans()
 
     def _warn_of_future_timestamp(self, log: PartitionLog) -> None:
         """Warn, once per partition, that a future timestamp in the oldest segment is blocking retention."""
@@ -131,6 +133,11 @@ class LogMaintenance:
         log_dir.flush_unhurried()
         await log_dir.checkpoint()
 
+    async def _checkpoint_when_due(self, log_dir: OpenDirectory) -> None:
+        """Write a checkpoint as soon as records were deleted. One covers all deletions since the last."""
+        while await log_dir.checkpoint_due.wait() and not log_dir.directory.is_offline:
+            await log_dir.checkpoint()
+
     async def _make_room(self, log_dir: OpenDirectory) -> None:
         """Remove the files of deleted segments and logs, and measure the directory's free space.
 
@@ -138,7 +145,7 @@ class LogMaintenance:
         """
         if log_dir.directory.is_full:
             await self._retain(log_dir)
-        if log_dir.has_stale_checkpoints:
+        if log_dir.has_stale_checkpoints or log_dir.has_failed_checkpoint:
             await log_dir.checkpoint()
         await log_dir.removals.carry_out()
         await log_dir.volume.measure()

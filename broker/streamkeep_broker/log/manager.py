@@ -18,18 +18,19 @@ from streamkeep_broker.log.background.heavy_work import HeavyWork, WorkOnThread
 from streamkeep_broker.log.background.scrubber import Scrubber
 from streamkeep_broker.log.background.value_hashes import HashedValues, hash_last_values
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
-from streamkeep_broker.log.directories.directory import LogDirectory
+from streamkeep_broker.log.directories.directory import LogDirectory, Reserve
 from streamkeep_broker.log.directories.flusher import ignore_flush_time
 from streamkeep_broker.log.directories.identity import read_boot_id
 from streamkeep_broker.log.directories.log_opener import LogOpener
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.directories.open_logs import OpenLogs
-from streamkeep_broker.log.directories.partition_name import PartitionName, directory_name
+from streamkeep_broker.log.directories.partition_name import MISPLACED_SUFFIX, PartitionName, directory_name
 from streamkeep_broker.log.directories.startup import ClaimedDirectory, claim_directories
 from streamkeep_broker.log.directories.volume import Volume
 from streamkeep_broker.log.log_rebuilder import LogRebuilder
 from streamkeep_broker.log.maintenance import LogMaintenance
 from streamkeep_broker.log.partition_log import Appended, PartitionLog
+from streamkeep_broker.log.producers.producer_limit import ProducerLimit
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.log.segment.file_cache import FileCache
@@ -39,16 +40,21 @@ from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES
 from streamkeep_common.seams import Clock, Disk, Workers
 from streamkeep_common.settings import BrokerSettings, TopicSettings
+from streamkeep_common.tasks import cancel_and_wait, start_task
+from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 FILE_DELETE_DELAY_MS = 60_000
 """How long a deleted file is kept for reads that are still in progress."""
 
 STOP_TIMEOUT_S = 1.5
-"""How long a shutdown waits for the logs to be flushed. The whole shutdown should take at most 2 s.
+"""How long a shutdown waits for disks on which nothing is flushed or closed.
 
 Logs that are not flushed by then go through recovery at the next start.
 """
+
+STOP_TIMEOUT_PER_LOG_S = 0.005
+"""What each log adds to that time, because a single system call may flush all of them."""
 
 HUNG_FLUSH_S = 20.0
 """A disk whose flush takes this long is considered hung rather than slow."""
@@ -72,6 +78,9 @@ class LogManager:
     `on_directory_change` is called on the event loop when a directory changes state, for example to full or
     offline.
     """
+
+    is_closing = False
+    """Whether `stop` is waiting for the disks, which it does only while they make progress."""
 
     def __init__(
         self,
@@ -111,6 +120,7 @@ class LogManager:
         self.retention_clock = expiry = RetentionClock(clock)
         self.cleaner = Cleaner(self, self._heavy_work, clock=clock, retention_clock=expiry, settings=settings)
         self.scrubber = Scrubber(self, self._heavy_work, clock=clock, rng=rng, settings=settings)
+        self.producer_limit = ProducerLimit(self._logs, limit=settings.max_producer_ids, now_ms=expiry.now_ms)
         self._rebuilder = LogRebuilder(disk=disk, clock=clock, recover=self._logs.recover)
 
     def __iter__(self) -> Iterator[PartitionLog]:
@@ -118,6 +128,11 @@ class LogManager:
 
     def __len__(self) -> int:
         return len(self._logs)
+
+    @property
+    def open_directories(self) -> Sequence[OpenDirectory]:
+        """The directories that this broker has locked. Callers must not modify the list."""
+        return self._open
 
     # --- start and stop ---
 
@@ -148,6 +163,7 @@ class LogManager:
             checkpoint_ms=self._settings.checkpoint_ms,
             producer_expiration_ms=self._settings.producer_expiration_ms,
         )
+        self.producer_limit.enforce()
         self._upkeep.start()
         self.cleaner.start()
         self.scrubber.start()
@@ -155,26 +171,41 @@ class LogManager:
     async def stop(self) -> None:
         """Flush all logs, mark the directories as cleanly shut down, and unlock them.
 
-        The flush may take at most 1.5 s. Anything left unflushed is recovered at the next start.
+        This goes on for as long as the disks make progress. Anything left unflushed is recovered at the next
+        start.
         """
         await asyncio.gather(self.cleaner.stop(), self.scrubber.stop())
         await self._heavy_work.close()
         if self._upkeep is not None:
             await self._upkeep.stop()
         await self._rebuilder.stop()
+        patience_s = STOP_TIMEOUT_S + len(self._logs) * STOP_TIMEOUT_PER_LOG_S
+        self.is_closing = True
+        closing = start_task(self._close_directories())
         try:
-            async with asyncio.timeout(STOP_TIMEOUT_S):
-                await asyncio.gather(*(log_dir.stop() for log_dir in self._open))
-                for volume in self._volumes.values():
-                    await volume.close()
-        except TimeoutError:
-            # A thread may still be writing, so the locks stay until the process ends.
-            _logger.error("flush timed out after %s s; the next start runs log recovery", STOP_TIMEOUT_S)
-        else:
-            for log_dir in self._open:
-                log_dir.claim.lock.release()
+            progress = None
+            while not closing.done() and progress != (progress := self._closing_progress()):
+                await asyncio.wait([closing], timeout=patience_s)
+            if closing.done():
+                closing.result()
+            else:
+                # A thread may still be writing, so the locks stay until the process ends.
+                _logger.error("flush timed out after %.1f s; the next start runs log recovery", patience_s)
+        finally:
+            self.is_closing = False
+            await cancel_and_wait(closing)
         self._open.clear()
         self._volumes.clear()
+
+    async def _close_directories(self) -> None:
+        await asyncio.gather(*(log_dir.stop() for log_dir in self._open))
+        for volume in self._volumes.values():
+            await volume.close()
+        for log_dir in self._open:
+            log_dir.claim.lock.release()
+
+    def _closing_progress(self) -> tuple[int, int]:
+        return sum(log.flushed_end_offset for log in self._logs), sum(each.closed_logs for each in self._open)
 
     async def bind_cluster(self, cluster_id: str, cluster_epoch: int) -> None:
         """Store the cluster id and cluster epoch in each log directory, so that no other cluster can use it.
@@ -202,6 +233,10 @@ class LogManager:
     def directory_of(self, log: PartitionLog) -> LogDirectory:
         """Return the directory that holds the log."""
         return self._logs.open_directory_of(log).directory
+
+    def position_of(self, log: PartitionLog) -> MetadataPosition:
+        """Return how far the broker had seen the metadata log, according to the log's directory."""
+        return self._logs.open_directory_of(log).position
 
     def create(
         self,
@@ -273,45 +308,76 @@ class LogManager:
         log, log_dir = self._logs.pop((topic_id, partition))
         self._rebuilder.after(log, partial(log_dir.delete, log.path.name))
 
-    def set_aside(self, topic_id: bytes, partition: int) -> None:
+    def set_aside(self, topic_id: bytes, partition: int, suffix: str = MISPLACED_SUFFIX) -> None:
         """Stop using the partition's log, but keep its files. Raises KeyError if there is no such log.
 
-        The log's directory is soon renamed with the suffix `.misplaced`, and stays until an operator removes
-        it.
+        The log's directory is soon renamed with `suffix`, and stays until an operator removes it.
         """
         log, log_dir = self._logs.pop((topic_id, partition))
-        self._rebuilder.after(log, partial(log_dir.set_aside, log.path.name))
+        self._rebuilder.after(log, partial(log_dir.set_aside, log.path.name, suffix))
+
+    def check_appendable(self, log: PartitionLog, *, uses_reserve: bool = False) -> None:
+        """Raise DiskFullError, DiskStalledError or StorageFailedError if the log may not be written now.
+
+        With `uses_reserve`, a directory that is too full for producers still accepts the write.
+        """
+        directory, min_free_bytes = self.directory_of(log), log.settings.min_free_bytes
+        reserve = Reserve.NONE
+        if uses_reserve and log.owner.is_internal:
+            reserve = Reserve.ALL
+        # A leader stops producers for a follower's full disk, but cannot see that a topic's own minimum is
+        # reached there.
+        elif uses_reserve and (log.owner.leads or min_free_bytes <= directory.min_free_bytes):
+            reserve = Reserve.HALF
+        directory.check_appendable(min_free_bytes, reserve)
 
     def append(
-        self, log: PartitionLog, batch: RecordBatch, payload: bytes, *, leader_epoch: int, now_ms: int
+        self,
+        log: PartitionLog,
+        batch: RecordBatch,
+        payload: bytes,
+        *,
+        leader_epoch: int,
+        now_ms: int,
+        uses_reserve: bool = False,
     ) -> Appended:
         """Append a batch to the log, after checking that its log directory accepts writes.
 
-        Raises DiskFullError, DiskStalledError, StorageFailedError or CorruptLogError.
+        Raises the errors of `check_appendable`, or CorruptLogError.
         """
         log_dir = self._logs.open_directory_of(log)
-        log_dir.directory.check_appendable(log.settings.min_free_bytes)
+        self.check_appendable(log, uses_reserve=uses_reserve)
+        known = len(log.producers)
         try:
             appended = log.append(batch, payload, leader_epoch=leader_epoch, now_ms=now_ms)
         except OSError as error:
             raise log_dir.write_failed(error) from error
         log_dir.wrote(log, FRAME_HEADER_BYTES + len(payload))
+        self.producer_limit.appended(log, known)
         return appended
 
     def append_frames(
-        self, log: PartitionLog, frames: bytes, *, previous_end_offset: int, leader_epoch: int
+        self,
+        log: PartitionLog,
+        frames: bytes,
+        *,
+        previous_end_offset: int,
+        leader_epoch: int,
+        uses_reserve: bool = False,
     ) -> None:
         """Append batches replicated from the leader, after checking that the log directory accepts writes.
 
         Raises the errors of `append` and of `PartitionLog.append_frames`.
         """
         log_dir = self._logs.open_directory_of(log)
-        log_dir.directory.check_appendable(log.settings.min_free_bytes)
+        self.check_appendable(log, uses_reserve=uses_reserve)
+        known = len(log.producers)
         try:
             log.append_frames(frames, previous_end_offset=previous_end_offset, leader_epoch=leader_epoch)
         except OSError as error:
             raise log_dir.write_failed(error) from error
         log_dir.wrote(log, len(frames))
+        self.producer_limit.appended(log, known)
 
     async def truncate(self, log: PartitionLog, offset: int, *, keeps_copied: bool = False) -> None:
         """Truncate the log so that no batch extends past `offset`.
@@ -382,6 +448,11 @@ class LogManager:
         return await hash_last_values(
             self._heavy_work, log, from_offset, to_offset, map_bytes=self._settings.compaction_map_bytes
         )
+
+    def store_log_start(self, log: PartitionLog) -> None:
+        """Make the log start offset durable soon. The log's replica is notified when that is done."""
+        if log.stored_start_offset < log.log_start_offset and self.get(*log.key) is log:
+            self._logs.open_directory_of(log).checkpoint_due.set()
 
     def request_flush(self, log: PartitionLog, *, unhurried: bool = False) -> None:
         """Schedule a flush of the log. The log's replica is notified when the flush is done.

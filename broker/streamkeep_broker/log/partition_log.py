@@ -115,6 +115,11 @@ class LogOwner(Protocol):
         ...
 
     @property
+    def is_internal(self) -> bool:
+        """Whether the topic stores the cluster's own state."""
+        ...
+
+    @property
     def may_have_readers(self) -> bool:
         """Whether clients may read the log on this broker. If not, its pages need not stay cached."""
         ...
@@ -127,7 +132,7 @@ class LogOwner(Protocol):
         ...
 
     def log_advanced(self) -> None:
-        """Called after a flush, and after retention has moved the log start offset."""
+        """Called after a flush, and after the log start offset has moved or become durable."""
         ...
 
     def tombstones_dropped(self, end_offset: int) -> None:
@@ -143,6 +148,7 @@ class NoOwner:
     """A placeholder `LogOwner` that ignores all events, used until a `Partition` takes charge of the log."""
 
     leads = False
+    is_internal = False
     may_have_readers = True
 
     def copied_up_to(self) -> int | None:
@@ -197,6 +203,7 @@ class PartitionLog:
         "producers",
         "settings",
         "skipped_offsets",
+        "stored_start_offset",
         "topic",
         "topic_id",
     )
@@ -207,6 +214,8 @@ class PartitionLog:
     path: Path
     settings: TopicSettings
     log_start_offset: int
+    stored_start_offset: int
+    """The log start offset that recovery would find after a crash."""
     high_watermark: int
     flushed_end_offset: int
     log_end_offset: int
@@ -277,7 +286,7 @@ class PartitionLog:
         self.path = recovered.path
         self.leader_epochs = recovered.leader_epochs
         self.producers = recovered.producers
-        self.log_start_offset = recovered.log_start_offset
+        self.log_start_offset = self.stored_start_offset = recovered.log_start_offset
         self.high_watermark = recovered.high_watermark
         self.flushed_end_offset = recovered.flushed_end_offset
         self.log_end_offset = recovered.segments[-1].next_offset

@@ -15,6 +15,7 @@ from streamkeep_common.coordinators import CoordinatorAddresses, Search, Verdict
 from streamkeep_common.errors import (
     BrokerIdInUseError,
     ClusterMismatchError,
+    MetadataRolledBackError,
     StaleBrokerEpochError,
     StreamkeepError,
     UnavailableError,
@@ -91,8 +92,8 @@ class Registrar:
         """Register this broker, retrying until a coordinator accepts it, and return the new session.
 
         Gives up only on errors that trying again would not resolve. These are BrokerIdInUseError,
-        StaleBrokerEpochError, UnsupportedFeatureError, and ClusterMismatchError if all coordinators belong to
-        another cluster.
+        MetadataRolledBackError, StaleBrokerEpochError, UnsupportedFeatureError, and ClusterMismatchError if
+        all coordinators belong to another cluster.
         """
         search = Search(
             self._addresses,
@@ -165,6 +166,7 @@ class Registrar:
 
 
 def _judge(error: StreamkeepError) -> Verdict:
-    if isinstance(error, BrokerIdInUseError | StaleBrokerEpochError | UnsupportedFeatureError):
+    final = (BrokerIdInUseError, MetadataRolledBackError, StaleBrokerEpochError, UnsupportedFeatureError)
+    if isinstance(error, final):
         return Verdict.FINAL
     return Verdict.ELSEWHERE if isinstance(error, ClusterMismatchError) else Verdict.LATER

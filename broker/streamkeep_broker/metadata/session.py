@@ -21,6 +21,7 @@ from streamkeep_common.coordinators import CoordinatorAddresses
 from streamkeep_common.errors import (
     BrokerIdInUseError,
     ClusterMismatchError,
+    MetadataRolledBackError,
     NotActiveError,
     ShuttingDownError,
     StaleBrokerEpochError,
@@ -59,7 +60,7 @@ It lasts long enough for a coordinator election and a new session.
 # longer than the default session timeout before concluding that another live process has the id.
 ID_IN_USE_PATIENCE_S = 4.0
 
-_FATAL = (ClusterMismatchError, StaleBrokerEpochError, UnsupportedFeatureError)
+_FATAL = (ClusterMismatchError, MetadataRolledBackError, StaleBrokerEpochError, UnsupportedFeatureError)
 
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
@@ -72,7 +73,8 @@ class Session:
 
     `heartbeat` builds each heartbeat message, to which this class adds the `wants_shutdown` flag.
     `on_registered` is called for every new session before its heartbeats begin. `on_time` receives the
-    coordinator's wall-clock time in milliseconds whenever the coordinator reports it.
+    coordinator's wall-clock time in milliseconds whenever the coordinator reports it. `on_allocated` is
+    awaited with each new block of producer ids before the block is used.
     """
 
     def __init__(
@@ -87,19 +89,19 @@ class Session:
         on_registered: Callable[[BrokerRegistered, str], Awaitable[None]],
         on_failure: Callable[[Exception], None],
         on_time: Callable[[int], None] = lambda _: None,
+        on_allocated: Callable[[range], Awaitable[None]] | None = None,
     ) -> None:
         self.registered: BrokerRegistered | None = None
         self.fenced = True
         self.unfenced = asyncio.Event()
         self._coordinators = coordinators
         self._registrar = Registrar(coordinators, registration, network=network, clock=clock, rng=rng)
-        self._clock = clock
-        self._rng = rng
+        self._clock, self._rng = clock, rng
         self._registration = registration
         self._heartbeat = heartbeat
         self._on_registered = on_registered
         self._on_failure = on_failure
-        self._on_time = on_time
+        self._on_time, self._on_allocated = on_time, on_allocated
         self._heartbeat_due = AutoResetEvent()
         self._may_shut_down = asyncio.Event()
         self._wants_shutdown = False
@@ -183,7 +185,10 @@ class Session:
         Raises a retriable StreamkeepError after about 3 s. If a response is lost, its block is never used,
         which is harmless because ids are plentiful.
         """
-        return await call_with_retries(self._allocate, clock=self._clock, rng=self._rng, policy=ALLOCATE)
+        block = await call_with_retries(self._allocate, clock=self._clock, rng=self._rng, policy=ALLOCATE)
+        if self._on_allocated is not None:
+            await self._on_allocated(block)
+        return block
 
     async def call(self, method: UnaryMethod[Q, R], request: Q, *, timeout_s: float) -> R:
         """Make an RPC to the active coordinator over the session's connection.

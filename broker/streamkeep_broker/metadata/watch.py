@@ -16,6 +16,7 @@ from collections.abc import Callable
 from streamkeep_broker.metadata.coordinators import RECONNECT
 from streamkeep_common.errors import (
     ClusterMismatchError,
+    MetadataRolledBackError,
     StreamkeepError,
     UnsupportedFeatureError,
     raise_if_error,
@@ -24,9 +25,9 @@ from streamkeep_common.image import (
     ClusterImage,
     ImageDelta,
     SnapshotBuilder,
-    apply,
     difference,
 )
+from streamkeep_common.image.history import apply_entry, position_of
 from streamkeep_common.methods import WATCH
 from streamkeep_common.reconnecting import Reconnecting, receive_within
 from streamkeep_common.seams import Clock, Network, RpcError, Status
@@ -95,7 +96,7 @@ class MetadataWatch:
             end: object = "the coordinator ended it"
             try:
                 await self._watch(address)
-            except (ClusterMismatchError, UnsupportedFeatureError):
+            except (ClusterMismatchError, MetadataRolledBackError, UnsupportedFeatureError):
                 raise
             except (RpcError, StreamkeepError) as error:
                 end = error
@@ -115,6 +116,7 @@ class MetadataWatch:
                     after_index=self.image.index,
                     cluster_id=self._cluster_id,
                     cluster_epoch=self.image.cluster_epoch,
+                    seen=position_of(self.image),
                 )
             )
             await stream.half_close()
@@ -145,12 +147,13 @@ class MetadataWatch:
                 Status.INTERNAL,
                 f"metadata entry {entry.index} does not follow entry {self.image.index}; reconnecting",
             )
-        self.image, delta = apply(self.image, entry.records, entry.index)
+        self.image, delta = apply_entry(self.image, entry)
         self._on_entry(delta)
 
     async def _add(self, snapshot: MetadataSnapshot) -> None:
         if self._snapshot is None:
             self._snapshot = SnapshotBuilder(similar=self.image)
+        self._snapshot.add_terms(snapshot)
         for at in range(0, len(snapshot.records), PIECE_RECORDS):
             self._snapshot.add(snapshot.records[at : at + PIECE_RECORDS])
             await asyncio.sleep(0)

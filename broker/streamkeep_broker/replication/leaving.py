@@ -28,6 +28,9 @@ That normally takes milliseconds. A partition without a new leader by then was n
 that could lead it are stopping too.
 """
 
+PER_PARTITION_S = 0.0005
+"""What each hosted partition adds to both of these times."""
+
 CHECK_INTERVAL_S = 0.2
 """The interval between checks that the coordinator session is still open."""
 
@@ -93,10 +96,11 @@ class Leaving:
         """
         self.has_begun = True
         await self._let_others_catch_up()
+        extra_s = len(self._partitions) * PER_PARTITION_S if self._coordinator.is_open else 0
         try:
-            async with asyncio.timeout(LEAVE_TIMEOUT_S):
+            async with asyncio.timeout(LEAVE_TIMEOUT_S + extra_s):
                 await self._coordinator.request_shutdown()
-            async with asyncio.timeout(MOVED_TIMEOUT_S):
+            async with asyncio.timeout(MOVED_TIMEOUT_S + extra_s):
                 while self.leaders_to_move:
                     await self._image_moves.wait()
         except TimeoutError:

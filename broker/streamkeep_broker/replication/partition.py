@@ -113,6 +113,8 @@ class Partition:
         """The partition's mirroring state, or None if its topic has never been a mirror or read-only."""
         self.is_truncating = False
         """Whether the follower is truncating the log or is about to."""
+        self.uses_reserve = False
+        """Whether this follower replicates even to a full disk, because the ISR has or needs it."""
         self.produced_bytes = self.fetched_bytes = 0
         """The bytes produced to and fetched from this replica since the metrics were last scraped."""
         self.on_moved: Callable[[], None] = _ignore
@@ -195,6 +197,8 @@ class Partition:
         self.leader_epoch = image.leader_epoch
         self.partition_epoch = image.partition_epoch
         self._follows_in_sync = self.follows and self._is_in_sync(image, brokers)
+        is_short = len(image.isr) < image.required_isr(self.log.settings.min_insync_replicas)
+        self.uses_reserve = is_short or self._broker_id in image.isr
         if self.leadership is None and (is_new_epoch or not self._follows_in_sync):
             self.end_readers(self._not_leader())
         if image.leader != self._broker_id:
@@ -432,6 +436,7 @@ class Partition:
         )
         if self._leaders_log_start > before:
             log.adopt_log_start(self._leaders_log_start)
+            self._logs.store_log_start(log)
         if moved or log.log_start_offset > before:
             self._readers.notify_moved()
 
@@ -494,6 +499,7 @@ class Partition:
                 f"not to {before_offset}"
             )
         self.advance_log_start(target)
+        self._logs.store_log_start(log)
 
     def advance_log_start(self, offset: int) -> None:
         """Move the log start forward to `offset`, which must not exceed the high watermark."""

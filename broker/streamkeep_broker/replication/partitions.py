@@ -34,6 +34,7 @@ from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.replica_logs import ReplicaLogs
 from streamkeep_broker.replication.replica_trouble import Damage
 from streamkeep_broker.replication.reports import ReplicaReports
+from streamkeep_broker.replication.strays import remove_strays
 from streamkeep_common.errors import (
     InvalidSettingError,
     NotLeaderError,
@@ -153,13 +154,13 @@ class Partitions:
     # --- metadata changes ---
 
     def begin(self, image: ClusterImage) -> None:
-        """Start hosting this broker's replicas, and delete the logs that are no longer assigned to it.
+        """Start hosting this broker's replicas, and remove the logs that are no longer assigned to it.
 
         `image` is the first cluster metadata that includes this process's registration. Earlier metadata must
         not be used, because any leadership in it belonged to the broker's previous process.
         """
         self._take(difference(ClusterImage(), image))
-        self._remove_strays()
+        remove_strays(self._logs, image, self._broker_id)
         self._create_pending_logs()
 
     def apply_entry(self, delta: ImageDelta) -> None:
@@ -174,6 +175,7 @@ class Partitions:
                 self._logs.delete(*_key(image))
         for (name, why), numbers in deleted.items():  # one line per topic, which may have many partitions
             _logger.info("deleting %d partitions of %s (%s): %s", len(numbers), name, numbers[:100], why)
+        self._orphan_strays(delta)
         self._create_pending_logs()
 
     def apply_snapshot(self, delta: ImageDelta) -> None:
@@ -188,6 +190,7 @@ class Partitions:
                     image.partition,
                     image.topic_id.hex(),
                 )
+        self._orphan_strays(delta)
         self._create_pending_logs()
 
     def _take(self, delta: ImageDelta) -> None:
@@ -356,23 +359,10 @@ class Partitions:
         partition.end_readers(error)
         return True
 
-    def _remove_strays(self) -> None:
-        for log in list(self._logs):
-            image = self._image.partition(*log.key)
-            if image is None:
-                self._remove_stray(log, "the cluster has no such partition")
-            elif self._broker_id not in image.replicas and image.leader:
-                self._remove_stray(log, f"its replicas are on brokers {list(image.replicas)}")
-
-    def _remove_stray(self, log: PartitionLog, why: str) -> None:
-        _logger.warning(
-            "removing %s, topic id %s: %s at metadata index %d",
-            log.name,
-            log.topic_id.hex(),
-            why,
-            self._image.index,
-        )
-        self._logs.delete(*log.key)
+    def _orphan_strays(self, delta: ImageDelta) -> None:
+        """Set aside the logs that a forced recovery of the metadata quorum has taken from this broker."""
+        if delta.before.cluster_epoch != delta.after.cluster_epoch:
+            remove_strays(self._logs, self._image, self._broker_id)
 
     # --- damaged replicas ---
 

@@ -185,7 +185,7 @@ class RecordDeletion(PendingDeletion):
     """One partition's DeleteRecords operation.
 
     The leader advances its log start offset immediately. The response waits until every in-sync replica has
-    done the same.
+    stored it.
     """
 
     def __init__(self, item: DeleteRecordsPartition) -> None:
@@ -220,7 +220,9 @@ class RecordDeletion(PendingDeletion):
         if self._leadership is not None:
             self._leadership.forget_deletion(self)
         if not self.settled.done():
-            message = f"the leader of {self._name} moved the log start, but not every in-sync replica has yet"
+            message = (
+                f"the leader of {self._name} moved the log start, but not every in-sync replica has stored it"
+            )
             self.done(TimedOutError(message))
 
 

@@ -24,6 +24,7 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.image.history import first_id_since_recovery
 from streamkeep_common.limits import ID_BYTES, MAX_GROUP_NAME, MIB
 from streamkeep_common.seams import CallInfo, Service
 from streamkeep_common.seams.network import UnaryHandler, UnaryMethod
@@ -92,7 +93,11 @@ class TransactionsService:
     ) -> TransactionRecord:
         shard = self._host.find(transactional_id)
         await shard.wait_for_markers(transactional_id)
-        record, changed = await shard.apply(transactional_id, transition, epoch_limit=epoch_limit)
+        # After a restore, the stored epoch may be older than one that a partition or a producer still has.
+        least_id = first_id_since_recovery(self._image())
+        record, changed = await shard.apply(
+            transactional_id, transition, epoch_limit=epoch_limit, least_producer_id=least_id
+        )
         if changed:
             await shard.wait_for_markers(transactional_id)
         if shard.missing_markers(transactional_id):

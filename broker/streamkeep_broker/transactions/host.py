@@ -23,6 +23,7 @@ from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.transactions import machine
 from streamkeep_broker.transactions.commit_hold import CommitHold
 from streamkeep_broker.transactions.participants import Participant, unpack
+from streamkeep_common.authorization.producer_ids import unbound_producer_id
 from streamkeep_common.errors import (
     NotLeaderError,
     RestorePointUnavailableError,
@@ -98,7 +99,12 @@ class TransactionShard:
     # --- requests ---
 
     async def apply(
-        self, transactional_id: str, transition: machine.Transition, *, epoch_limit: int | None = None
+        self,
+        transactional_id: str,
+        transition: machine.Transition,
+        *,
+        epoch_limit: int | None = None,
+        least_producer_id: int = 0,
     ) -> tuple[TransactionRecord, bool]:
         """Apply a state transition to a transactional id.
 
@@ -107,12 +113,12 @@ class TransactionShard:
         `TransactionHost.hold_commits`.
 
         A producer gets a new producer id when its epoch reaches a maximum. `epoch_limit` overrides that
-        maximum.
+        maximum. It also gets a new one if its id was allocated below `least_producer_id`.
         """
         while True:
             if self._is_overdue(transactional_id):
                 await self._time_out(transactional_id)
-            context = await self._context(transactional_id, epoch_limit)
+            context = await self._context(transactional_id, epoch_limit, least_producer_id)
             if not (self._hold.is_active and self._would_commit(transactional_id, transition, context)):
                 break
             await self._hold.wait()
@@ -192,11 +198,14 @@ class TransactionShard:
 
     # --- internals ---
 
-    async def _context(self, transactional_id: str, epoch_limit: int | None = None) -> machine.Context:
+    async def _context(
+        self, transactional_id: str, epoch_limit: int | None = None, least_producer_id: int = 0
+    ) -> machine.Context:
         record = self.records.get(transactional_id)
-        is_needed = machine.needs_producer_id(record, epoch_limit or machine.epoch_limit_of(record))
+        renews = record is not None and unbound_producer_id(record.ticket.producer_id) < least_producer_id
+        is_needed = renews or machine.needs_producer_id(record, epoch_limit or machine.epoch_limit_of(record))
         producer_id = await self._environment.next_producer_id(transactional_id) if is_needed else 0
-        return machine.Context(self._retention_clock.stamp_ms(), producer_id)
+        return machine.Context(self._retention_clock.stamp_ms(), producer_id, renews)
 
     def _would_commit(
         self, transactional_id: str, transition: machine.Transition, context: machine.Context

@@ -78,6 +78,8 @@ class Context(NamedTuple):
     # Required when `needs_producer_id` is true.
     unused_producer_id: int = 0
     """An unused producer id, which the transition assigns if the transactional id needs a new one."""
+    renews_producer_id: bool = False
+    """Whether the transactional id needs a new producer id even if it has epochs left."""
 
 
 class ProducerEpoch(NamedTuple):
@@ -286,7 +288,7 @@ def decide(
 
 def _next_ticket(record: TransactionRecord, context: Context, epoch_limit: int) -> TransactionTicket:
     last = record.ticket
-    if needs_producer_id(record, epoch_limit):
+    if context.renews_producer_id or needs_producer_id(record, epoch_limit):
         return TransactionTicket(producer_id=context.unused_producer_id, number=last.number + 1)
     return TransactionTicket(
         producer_id=last.producer_id, producer_epoch=last.producer_epoch + 1, number=last.number + 1

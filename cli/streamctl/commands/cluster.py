@@ -167,15 +167,31 @@ def upgrade(invocation: Invocation, /, *, level: int | None, dry_run: bool) -> N
     """Raise the feature level, once every process runs the new version.
 
     This cannot be undone: afterwards, the cluster may write data that the previous version cannot read.
+    Without --level, it names the processes that still run an older version, and fails if they keep it from
+    raising the level at all.
     """
     from streamctl.connection import ask
 
+    outdated = "" if level else _outdated(ask(invocation, lambda cluster: cluster.admin.describe_features()))
     upgraded = ask(
         invocation, lambda cluster: cluster.admin.upgrade_features(level=level or 0, validate_only=dry_run)
     )
-    note(_upgraded(upgraded, is_dry=dry_run))
+    if outdated and upgraded.level == upgraded.previous_level:
+        raise CommandError(f"the feature level stays at {upgraded.level}. {outdated}")
+    note(f"{_upgraded(upgraded, is_dry=dry_run)} {outdated}".rstrip())
     if invocation.is_data:
         emit(invocation, {"previous_level": upgraded.previous_level, "level": upgraded.level})
+
+
+def _outdated(found: DescribeFeaturesResponse) -> str:
+    """Name the processes that support fewer levels than others do, or return "" if there are none."""
+    newest = max((each.max_level for each in found.processes), default=0)
+    names = [
+        f"{each.role} {each.id} at {each.address}" for each in found.processes if each.max_level < newest
+    ]
+    if not names:
+        return ""
+    return f"To reach level {newest}, first upgrade or remove {', '.join(names)}."
 
 
 def _upgraded(answer: UpgradeFeaturesResponse, *, is_dry: bool) -> str:

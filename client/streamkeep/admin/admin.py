@@ -664,9 +664,9 @@ class Admin:
     ) -> Outcomes[TopicPartition, DeletedRecords]:
         """Delete the records before an offset in each partition. -1 stands for the current high watermark.
 
-        A partition succeeds once every in-sync replica has the new log start offset, so the deletion survives
-        a change of leader. TimedOutError means that the leader has the new offset but a follower does not
-        have it yet. If all replicas crash within the next 5 s (`checkpoint_ms`), the records reappear.
+        A partition succeeds once every in-sync replica has the new log start offset on disk, so the deletion
+        survives a crash and a change of leader. TimedOutError means that the leader has moved its log start,
+        but not every in-sync replica has stored it yet.
         """
         named = {topic_partition_of(each): offset_of(offset) for each, offset in before_offsets.items()}
         outcomes: dict[TopicPartition, DeletedRecords | StreamkeepError] = dict.fromkeys(

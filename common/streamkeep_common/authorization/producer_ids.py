@@ -21,6 +21,11 @@ def bind_producer_id(producer_id: int, *, principal: str = "", transactional_id:
     return _tag(principal, transactional_id) << _COUNTER_BITS | producer_id
 
 
+def unbound_producer_id(producer_id: int) -> int:
+    """Return the id as the cluster allocated it, without its owner."""
+    return producer_id & ((1 << _COUNTER_BITS) - 1)
+
+
 def may_use_producer_id(producer_id: int, *, principal: str, transactional_id: str) -> bool:
     return producer_id >> _COUNTER_BITS in (0, _tag(principal, transactional_id))
 

@@ -18,6 +18,7 @@ from streamkeep_common.image.features import (
     KAFKA_ADMIN_FEATURE_LEVEL,
     MIN_FEATURE_LEVEL,
     MIRROR_FEATURE_LEVEL,
+    RECOVERY_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
     check_feature_level,
     check_known,
@@ -130,6 +131,9 @@ def _quorum(edit: ImageEdit, record: QuorumRecord) -> None:
     if is_recovered and edit.feature_level >= MIN_FEATURE_LEVEL:  # lower levels left the epochs unchanged
         edit.raise_epochs(LOST_EPOCHS)
         edit.next_producer_id += LOST_PRODUCER_IDS
+    if is_recovered and edit.feature_level >= RECOVERY_FEATURE_LEVEL:
+        # A replica may have left the ISR in a lost entry. If it led, the others would truncate their logs.
+        edit.await_longest_logs()
     edit.quorum = QuorumRecord()
     edit.quorum.CopyFrom(record)
 

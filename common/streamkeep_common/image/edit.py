@@ -175,6 +175,15 @@ class ImageEdit:
                     epochs = known.leader_epoch + by, known.partition_epoch + by
                     draft.put(known._replace(leader_epoch=epochs[0], partition_epoch=epochs[1]))
 
+    def await_longest_logs(self) -> None:
+        """Leave every partition without a leader until its replicas have compared their logs.
+
+        Call this after `raise_epochs`, which makes a draft of every topic.
+        """
+        for draft in self._drafts.values():
+            for known in list(draft.partitions):
+                draft.put(known._replace(leader=0, isr=(), elr=(), last_members=known.replicas))
+
     def finish_topics(self, similar: ClusterImage, *, keep: int) -> None:
         """Make all but the newest `keep` edited topics immutable, to save memory while a snapshot loads.
 
@@ -214,6 +223,7 @@ class ImageEdit:
             hosted=self._counts.hosted(),
             successors=self._counts.successors(),
             access=self._image.access if self._access is None else self._access.freeze(),
+            terms=self._image.terms,
         )
         return after, self._delta(after)
 

@@ -18,6 +18,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     BrokerRecord,
     MirrorRecord,
     QuorumRecord,
+    TermStart,
 )
 
 
@@ -198,6 +199,9 @@ class ClusterImage:
 
     `removed_brokers` holds the last epoch of each removed broker. A broker that reuses the id starts above
     that epoch, because the old process may only be paused, and its requests must not count for the new one.
+
+    `terms` holds the first entries of the latest Raft terms (see `history`). It describes the log rather than
+    the cluster, and two images of one index may remember different numbers of terms.
     """
 
     index: int = 0
@@ -215,6 +219,7 @@ class ClusterImage:
     hosted: Mapping[int, PersistentMap[bytes, int]] = field(default_factory=dict)
     successors: Mapping[int, Mapping[int, int]] = field(default_factory=dict)
     access: AccessImage = field(default_factory=AccessImage)
+    terms: tuple[TermStart, ...] = field(default=(), compare=False, repr=False)
 
     @property
     def cluster_epoch(self) -> int:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from streamkeep_common.image.apply import apply_records
 from streamkeep_common.image.edit import ImageEdit
+from streamkeep_common.image.history import with_terms
 from streamkeep_common.image.model import BrokerImage, ClusterImage, PartitionImage, TopicImage
 from streamkeep_proto.v1.metadata_pb2 import (
     BrokerFencedRecord,
@@ -15,9 +16,11 @@ from streamkeep_proto.v1.metadata_pb2 import (
     ClusterRecord,
     FeatureLevelRecord,
     MetadataRecord,
+    MetadataSnapshot,
     PartitionRecord,
     ProducerIdsRecord,
     SettingRecord,
+    TermStart,
     TopicRecord,
 )
 
@@ -100,6 +103,13 @@ class SnapshotBuilder:
         self._edit = ImageEdit(ClusterImage())
         self._similar = ClusterImage() if similar is None else similar
         self._unfrozen = 0
+        self._terms: list[TermStart] = []
+        self._last_term = 0
+
+    def add_terms(self, part: MetadataSnapshot) -> None:
+        """Take note of what a part of the snapshot says about the log's terms."""
+        self._terms = list(part.terms) or self._terms
+        self._last_term = part.term
 
     def add(self, records: Sequence[MetadataRecord]) -> None:
         """Apply the snapshot's next records.
@@ -119,4 +129,4 @@ class SnapshotBuilder:
         """Return the image at the snapshot's log index. The builder must not be used again."""
         self._edit.finish_topics(self._similar, keep=0)
         image, _ = self._edit.finish(index)
-        return image
+        return with_terms(image, self._terms, self._last_term) if self._last_term else image

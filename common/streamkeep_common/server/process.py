@@ -17,7 +17,7 @@ import sys
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, NoReturn, Protocol
+from typing import Final, NoReturn, Protocol, runtime_checkable
 
 import uvloop
 
@@ -48,6 +48,15 @@ class Component(Protocol):
         ...
 
 
+@runtime_checkable
+class SlowToStop(Protocol):
+    """A component whose shutdown grows with its data."""
+
+    def extra_stop_s(self) -> float:
+        """Return how much more time the shutdown needs now that its time has run out, or 0 to end it."""
+        ...
+
+
 OnFailure = Callable[[Exception], None]
 Make = Callable[[OnFailure], Component]
 
@@ -66,8 +75,8 @@ def run(
 
     `make` is called in the running event loop, with a callback through which the component reports a fatal
     error. After startup, one JSON line on stdout reports its address. Shutdown takes at most `stop_timeout_s`
-    plus STOP_SLACK_S; a second signal exits immediately. An expected failure is reported in one sentence on
-    stderr, with a traceback only if `debug`.
+    plus STOP_SLACK_S, unless a `SlowToStop` component asks for more; a second signal exits immediately. An
+    expected failure is reported in one sentence on stderr, with a traceback only if `debug`.
     """
     _raise_descriptor_limit()
     life = _Lifecycle(role, node_id, stop_timeout_s + STOP_SLACK_S)
@@ -129,11 +138,13 @@ class _Lifecycle:
 
     async def _stop(self, component: Component) -> bool:
         stopping = start_task(component.stop())
-        await asyncio.wait((stopping,), timeout=self._stop_timeout_s)
+        waited_s, wait_s = 0.0, self._stop_timeout_s
+        while wait_s and not stopping.done():
+            await asyncio.wait((stopping,), timeout=wait_s)
+            waited_s += wait_s
+            wait_s = component.extra_stop_s() if isinstance(component, SlowToStop) else 0
         if not stopping.done():
-            _logger.warning(
-                "shutdown timed out after %s s; the next start will run recovery", self._stop_timeout_s
-            )
+            _logger.warning("shutdown timed out after %.1f s; the next start will run recovery", waited_s)
             return False
         stopping.result()
         return True

@@ -6,7 +6,8 @@ replica to the ISR except a newly elected leader. A replica leaves the ISR:
 - if its broker is fenced;
 - if it may have lost records with its directory or in a crash, which also makes it ineligible to lead;
 - if its directory is stalled or its broker is shutting down, provided that another replica can safely lead;
-- if its directory is full, provided that a replica with free space stays in sync.
+- if its directory is full, provided that min ISR replicas with free space stay in sync. Otherwise it stays,
+  and stores the state of groups and the markers of transactions in its reserve, while producers are refused.
 
 If the ISR falls below min ISR, the high watermark stops advancing. The replicas that left therefore have all
 acknowledged records, and stay eligible (ELR) until the ISR has recovered. The leader is, in order of
@@ -47,7 +48,7 @@ def elect(
     view = _View(image, partition, leaving)
     known = _members(partition, partition.isr, partition.elr)
     with_data = [each for each in known if each != rebooted and has_directory(image, partition, each)]
-    isr = view.staying(with_data)
+    isr = view.staying(with_data, required=partition.required_isr(min_insync_replicas))
     leader = _choose_leader(partition, isr) or view.best(with_data)
     if not leader and unclean and (leader := view.best_of_any(known)):
         return unclean_election(partition, leader)
@@ -101,10 +102,10 @@ class _View:
         """
         return self.best(known or self._partition.last_members) or self.best(self._partition.replicas)
 
-    def staying(self, with_data: Sequence[int]) -> tuple[int, ...]:
+    def staying(self, with_data: Sequence[int], *, required: int) -> tuple[int, ...]:
         """Return the ISR members that should remain in the ISR, given the state of their brokers and disks.
 
-        `with_data` lists the ISR and ELR members that still have all their data.
+        `with_data` lists the ISR and ELR members that still have all their data. `required` is min ISR.
         """
         usable = [each for each in with_data if is_usable(self._image, self._partition, each)]
         trouble = {each: self._trouble(each) for each in usable}
@@ -115,7 +116,7 @@ class _View:
         if not all(trouble[each].leaving for each in usable):
             isr = [each for each in isr if not trouble[each].leaving]
         with_room = [each for each in isr if not trouble[each].full]
-        return tuple(with_room or isr)
+        return tuple(with_room if len(with_room) >= required else isr)
 
     def _trouble(self, broker_id: int) -> _Trouble:
         return _Trouble(

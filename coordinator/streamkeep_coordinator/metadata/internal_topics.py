@@ -37,6 +37,7 @@ _SEGMENT_BYTES = MIB
 
 It is small to keep failover fast: a new leader must replay the active segment, which is never compacted.
 """
+INTERNAL_SETTINGS = {CLEANUP_POLICY: COMPACT, "segment_bytes": str(_SEGMENT_BYTES)}
 
 
 def create_internal_topic(
@@ -49,9 +50,8 @@ def create_internal_topic(
     check_level(image, INTERNAL_TOPIC_LEVELS[name], _NEEDED_BY[name])
     draft = Draft(image)
     if image.topic(name) is None:
-        settings = {CLEANUP_POLICY: COMPACT, "segment_bytes": str(_SEGMENT_BYTES)}
         partitions = OFFSETS_PARTITIONS if name == OFFSETS_TOPIC else TRANSACTIONS_PARTITIONS
-        new = NewTopic(name=name, partitions=partitions, settings=settings)
+        new = NewTopic(name=name, partitions=partitions, settings=INTERNAL_SETTINGS)
         create_topic(draft, new, chosen_id, defaults, internal=True)
     return draft.decide(None)
 

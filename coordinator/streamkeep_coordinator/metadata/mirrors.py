@@ -7,7 +7,6 @@ A *mirror* is a read-only copy of a topic in another cluster, and a *link* is th
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from hashlib import sha256
 from typing import TypeVar
 
 from streamkeep_common.errors import (
@@ -20,7 +19,13 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
 from streamkeep_common.limits import ID_BYTES
-from streamkeep_common.mirroring import MIRROR_STATES, OWN_PRODUCER_IDS, read_only_error, state_name
+from streamkeep_common.mirroring import (
+    MIRROR_STATES,
+    OWN_PRODUCER_IDS,
+    first_own_producer_id,
+    read_only_error,
+    state_name,
+)
 from streamkeep_common.topics import check_topic_name
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.limits import MAX_NEW_PARTITIONS_PER_REQUEST, MAX_TEXT
@@ -120,9 +125,8 @@ def separate_producer_ids(image: ClusterImage) -> list[MetadataRecord]:
     """
     if image.feature_level < MIRROR_FEATURE_LEVEL or image.next_producer_id >= OWN_PRODUCER_IDS.start:
         return []
-    # Hash the cluster id, so that each cluster continues from a different point in the range.
-    position = int.from_bytes(sha256(image.cluster_id.encode()).digest()) % len(OWN_PRODUCER_IDS)
-    return [MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=OWN_PRODUCER_IDS[position]))]
+    first = first_own_producer_id(image.cluster_id)
+    return [MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=first))]
 
 
 def check_may_change(topic: TopicImage, mirror_version: int) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError, UnsupportedFeatureError
 from streamkeep_common.image import LISTENERS_FEATURE_LEVEL, BrokerImage, ClusterImage
+from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.leadership.reelection import reelect_partitions_of
@@ -29,7 +30,9 @@ def register_broker(image: ClusterImage, request: RegisterBroker) -> Decision[in
     known = image.brokers.get(request.broker_id)
     is_same = known is not None and known.registration.incarnation_id == request.incarnation_id
     last_epoch = known.broker_epoch if known else image.removed_brokers.get(request.broker_id, 0)
-    registration = _registration(request, known, broker_epoch=last_epoch + (not is_same))
+    # A forced recovery may have lost registrations, so each cluster epoch has its own broker epochs.
+    next_epoch = max(last_epoch, (image.cluster_epoch - 1) * LOST_EPOCHS) + 1
+    registration = _registration(request, known, broker_epoch=last_epoch if is_same else next_epoch)
     if image.feature_level >= LISTENERS_FEATURE_LEVEL:
         registration.listeners.extend(request.listeners)
     draft = Draft(image)
@@ -99,7 +102,11 @@ def check_cluster(image: ClusterImage, request: RegisterBroker) -> None:
     if request.cluster_id and request.cluster_id != image.cluster_id:
         raise ClusterMismatchError(
             f"the directories of broker {request.broker_id} belong to cluster "
-            f"{request.cluster_id[:MAX_TEXT]}, and this is cluster {image.cluster_id}"
+            f"{request.cluster_id[:MAX_TEXT]}, and this is cluster {image.cluster_id}",
+            advice=(
+                "Connect the broker to its own cluster or, if all coordinators of that cluster are lost, "
+                "keep its topics with `streamctl coordinator rebuild`."
+            ),
         )
 
 

@@ -144,6 +144,7 @@ class SnapshotReceiver:
 
     async def _add(self, file: ReceivedSnapshot, builder: SnapshotBuilder, chunk: SnapshotChunk) -> None:
         await self._worker.run(partial(file.add, chunk.snapshot.SerializeToString()))
+        builder.add_terms(chunk.snapshot)
         builder.add(chunk.snapshot.records)
 
     def _offer(self, arrived: Arrived, header: SnapshotHeader) -> None:

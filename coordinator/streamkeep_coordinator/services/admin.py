@@ -244,13 +244,18 @@ class AdminService:
         self, _request: DescribeClusterRequest, _info: CallInfo
     ) -> DescribeClusterResponse:
         image, stale = await self._reads.fresh_or_stale()
+        # After a restart, or a restore, the log tells only which brokers were live when it was written.
+        unheard = await self._active_tasks.unheard_brokers()
+        brokers = broker_infos(image)
+        for broker in brokers:
+            broker.fenced |= broker.broker_id in unheard
         return DescribeClusterResponse(
             cluster_id=image.cluster_id,
             metadata_index=image.index,
             term=self._consensus.term,
             feature_level=image.feature_level,
             coordinators=self._describer.coordinators(image),
-            brokers=broker_infos(image),
+            brokers=brokers,
             topics=len(image.topics),
             partitions=image.partition_count,
             offline_partitions=image.offline_partition_count,

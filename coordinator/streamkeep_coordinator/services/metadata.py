@@ -7,6 +7,7 @@ from itertools import chain
 
 from streamkeep_common.errors import ClusterMismatchError, ShuttingDownError, StreamkeepError, to_proto
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.image.history import check_history
 from streamkeep_common.methods import GET_METADATA, METADATA_SERVICE, WATCH
 from streamkeep_common.seams import CallInfo, ServerStream, Service
 from streamkeep_coordinator.consensus import Consensus
@@ -31,6 +32,7 @@ from streamkeep_proto.v1.coordinator_pb2 import (
     WatchRequest,
     WatchResponse,
 )
+from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 
 WATCH_HEARTBEAT_S = 0.4
 """How often an idle metadata stream sends a heartbeat. Its reader expects a message at least every 500 ms,
@@ -82,7 +84,7 @@ class MetadataService:
             return
         try:
             cursor = self._first_cursor(request)
-            await self._follow(stream, cursor)
+            await self._follow(stream, cursor, request.seen)
         except StreamkeepError as error:
             await stream.send(WatchResponse(error=to_proto(error)))
 
@@ -107,14 +109,20 @@ class MetadataService:
         if (error := self._controller.exclusion()) is not None:
             raise error
 
-    async def _follow(self, stream: ServerStream[WatchRequest, WatchResponse], cursor: int) -> None:
+    async def _follow(
+        self, stream: ServerStream[WatchRequest, WatchResponse], cursor: int, seen: MetadataPosition | None
+    ) -> None:
         """Send the log entries after the index `cursor`, as they are committed, until the stream breaks.
 
-        Raises StreamkeepError if this coordinator is stopping or is removed from the quorum.
+        Raises StreamkeepError if this coordinator is stopping or is removed from the quorum, or if its log
+        turns out to have another entry at the position that the caller has `seen`.
         """
         feed = self._images.feed
         while True:
             self._check_may_serve()
+            if seen is not None and self._images.committed.index >= seen.index:
+                check_history(self._images.committed, seen)
+                seen = None
             entries = feed.after(cursor)
             if entries is None:
                 cursor = await self._send_snapshot(stream)

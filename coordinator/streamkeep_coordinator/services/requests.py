@@ -42,7 +42,12 @@ def check_cluster_epoch(seen: int, own: int) -> None:
     if seen > own:
         raise ClusterMismatchError(
             "this coordinator's metadata is obsolete: the cluster was recovered by force and is now at "
-            f"cluster epoch {seen}, but this coordinator is still at {own}"
+            f"cluster epoch {seen}, but this coordinator is still at {own}",
+            advice=(
+                "Use the coordinators of that epoch or, if this one was restored from a backup because they "
+                "are lost, stop it and run `streamctl coordinator recover --force-new-cluster "
+                f"--after-epoch {seen} --data-dir DIR`."
+            ),
         )
 
 

@@ -9,6 +9,7 @@ from typing import Any
 from streamkeep_common.errors import (
     BrokerIdInUseError,
     InvalidRequestError,
+    MetadataRolledBackError,
     NotActiveError,
     NotInitializedError,
     StaleBrokerEpochError,
@@ -17,6 +18,7 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.image import ClusterImage
+from streamkeep_common.image.history import check_history
 from streamkeep_common.methods import (
     ALLOCATE_PRODUCER_IDS,
     ALTER_PARTITIONS,
@@ -32,6 +34,7 @@ from streamkeep_coordinator.consensus import Consensus
 from streamkeep_coordinator.controller import Committed, Controller
 from streamkeep_coordinator.metadata import Decision
 from streamkeep_coordinator.metadata.brokers import allocate_producer_ids
+from streamkeep_coordinator.metadata.decision import Draft
 from streamkeep_coordinator.metadata.leadership.alter_partitions import alter_partitions
 from streamkeep_coordinator.metadata.leadership.replica_reports import report_replicas
 from streamkeep_coordinator.metadata.limits import MAX_REPLICATED_PER_REQUEST
@@ -164,6 +167,7 @@ class SessionService:
         register: RegisterBroker = request.register
         session_manager = self._active_tasks.session_manager()
         check_cluster_epoch(register.cluster_epoch, self._consensus.cluster_epoch)
+        await self._check_history(register)
         await self._check_is_free(session_manager, register)
         done = await self._commit(session_manager, register)
         broker = self._controller.image.brokers.get(register.broker_id)
@@ -210,6 +214,17 @@ class SessionService:
             if continued is not None:
                 sessions.registration_ended(continued, self._clock.monotonic())
 
+    async def _check_history(self, register: RegisterBroker) -> None:
+        """Raise MetadataRolledBackError if the broker has seen metadata that this cluster's log lacks."""
+        check_cluster(self._controller.image, register)
+        try:
+            check_history(self._controller.image, register.seen)
+        except MetadataRolledBackError:
+            # This error makes the broker exit, and this coordinator may merely be behind or replaced. An
+            # empty command waits for all that it has proposed, and for a majority to confirm it.
+            await self._controller.execute(lambda image: Draft(image).decide(None))
+            check_history(self._controller.image, register.seen)
+
     async def _check_is_free(self, session_manager: SessionManager, register: RegisterBroker) -> None:
         """Raise BrokerIdInUseError if another live process has this broker id."""
         try:
@@ -218,5 +233,4 @@ class SessionService:
             # This error makes the broker exit, so it must not be based on the outdated sessions of a replaced
             # coordinator. Check with a majority that this coordinator is still the active one.
             await self._controller.confirm()
-            check_cluster(self._controller.image, register)  # prefer the cluster mismatch error
             raise

@@ -14,8 +14,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
+from typing import NamedTuple
 
 from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
+from streamkeep_common.image.apply import LOST_PRODUCER_IDS
+from streamkeep_common.mirroring import first_own_producer_id
 from streamkeep_common.seams import Disk
 from streamkeep_coordinator.storage.directory import IDENTITY, DataDirectory
 from streamkeep_coordinator.storage.errors import CannotRecoverError, CorruptFileError
@@ -26,8 +29,17 @@ from streamkeep_coordinator.storage.identity import (
     unpack_identity,
 )
 from streamkeep_coordinator.storage.storage import Recovered, Storage
-from streamkeep_proto.v1.metadata_pb2 import MetadataEntry, MetadataRecord, QuorumMember, QuorumRecord
+from streamkeep_proto.v1.metadata_pb2 import (
+    MetadataEntry,
+    MetadataRecord,
+    ProducerIdsRecord,
+    QuorumMember,
+    QuorumRecord,
+)
 from streamkeep_proto.v1.raft_pb2 import RaftEntry
+
+MAX_SKIPPED_EPOCHS = 16
+"""How many cluster epochs one recovery may skip. Each uses up a large range of producer ids."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,32 +54,47 @@ class ForcedRecovery:
     last_index: int
     committed_index: int
     former: list[QuorumMember]
+    uncommitted: int
+    """The number of log entries that the recovery keeps although they were not known to be committed."""
 
-    @property
-    def uncommitted(self) -> int:
-        """The number of log entries that the recovery keeps although they were not known to be committed."""
-        return self.last_index - 1 - self.committed_index
+
+class _Known(NamedTuple):
+    """What a log says about its last index, its latest quorum, and the producer ids that may be in use."""
+
+    last_index: int
+    quorum: QuorumRecord
+    next_producer_id: int
 
 
 def recover_by_force(
-    disk: Disk, path: Path, rng: Random, *, now_ms: int, address: str = "", dry_run: bool = False
+    disk: Disk,
+    path: Path,
+    rng: Random,
+    *,
+    now_ms: int,
+    address: str = "",
+    after_epoch: int = 0,
+    dry_run: bool = False,
 ) -> ForcedRecovery:
     """Make the coordinator that owns this data directory the only voter, in a new cluster epoch.
 
-    `address` is the coordinator's new address, or empty to keep the old one. Raises CannotRecoverError if the
-    directory is unsuitable, CorruptFileError if it is damaged, or DataDirectoryError if it is in use.
+    `address` is the coordinator's new address, or empty to keep the old one. The new epoch is above
+    `after_epoch`, for a backup from before other recoveries. Raises CannotRecoverError if the directory is
+    unsuitable, CorruptFileError if it is damaged, or DataDirectoryError if it is in use.
     """
     coordinator_id = _coordinator_id(disk, path)
     directory = DataDirectory(disk, path, rng)
     storage = Storage(disk, path)
     try:
         identity = directory.open(coordinator_id)
-        planned, entry = _plan(identity, storage.examine(), address, now_ms, path)
+        found = storage.examine()
+        known = _summarize(identity, found, path)
+        planned = _plan(identity, found, known.quorum, address, after_epoch)
         if not dry_run:
             storage.recover()
             directory.begin_epoch(planned.cluster_epoch)
             hard_state = (planned.term, planned.coordinator_id, planned.committed_index)
-            storage.write(hard_state=hard_state, entries=[entry])
+            storage.write(hard_state=hard_state, entries=_entries(planned, known, identity, now_ms, rng))
         return planned
     finally:
         storage.close()
@@ -91,9 +118,8 @@ def _coordinator_id(disk: Disk, path: Path) -> int:
 
 
 def _plan(
-    identity: Identity, found: Recovered, address: str, now_ms: int, path: Path
-) -> tuple[ForcedRecovery, RaftEntry]:
-    former = _newest_quorum(identity, found, path)
+    identity: Identity, found: Recovered, former: QuorumRecord, address: str, after_epoch: int
+) -> ForcedRecovery:
     own = (identity.coordinator_id, identity.directory_id)
     before = [each for each in former.members if (each.coordinator_id, each.directory_id) == own]
     if not before:
@@ -101,43 +127,79 @@ def _plan(
             f"this data directory of coordinator {identity.coordinator_id} is not a member of the latest "
             "quorum: run the recovery on another coordinator"
         )
+    if after_epoch > former.cluster_epoch + MAX_SKIPPED_EPOCHS:
+        raise CannotRecoverError(
+            f"the log is at cluster epoch {former.cluster_epoch}, and one recovery can skip at most "
+            f"{MAX_SKIPPED_EPOCHS} epochs: check the epoch {after_epoch}"
+        )
     last_index, last_term = _last(found)
-    planned = ForcedRecovery(
+    cluster_epoch = max(identity.cluster_epoch, former.cluster_epoch, after_epoch) + 1
+    committed_index = max(found.hard_state.committed_index, found.snapshot.index if found.snapshot else 0)
+    return ForcedRecovery(
         cluster_id=identity.cluster_id,
-        cluster_epoch=max(identity.cluster_epoch, former.cluster_epoch) + 1,
+        cluster_epoch=cluster_epoch,
         coordinator_id=identity.coordinator_id,
         address=address or before[0].address,
         term=max(found.hard_state.term, last_term) + 1,
-        last_index=last_index + 1,
-        committed_index=max(found.hard_state.committed_index, found.snapshot.index if found.snapshot else 0),
+        last_index=last_index + cluster_epoch - former.cluster_epoch,
+        committed_index=committed_index,
         former=list(former.members),
+        uncommitted=last_index - committed_index,
     )
-    return planned, _entry(planned, identity.directory_id, now_ms)
 
 
-def _entry(planned: ForcedRecovery, directory_id: bytes, now_ms: int) -> RaftEntry:
-    member = QuorumMember(
-        coordinator_id=planned.coordinator_id,
-        directory_id=directory_id,
-        address=planned.address,
+def _entries(
+    planned: ForcedRecovery, known: _Known, identity: Identity, now_ms: int, rng: Random
+) -> list[RaftEntry]:
+    """Return an entry for each new cluster epoch, because each skips what one lost epoch may have issued."""
+    member = sole_member(identity, planned.address)
+    entries = []
+    next_id = max(known.next_producer_id, first_own_producer_id(planned.cluster_id))
+    for index in range(known.last_index + 1, planned.last_index + 1):
+        epoch = planned.cluster_epoch - (planned.last_index - index)
+        quorum = QuorumRecord(cluster_epoch=epoch, members=[member])
+        next_id = skip_producer_ids(next_id, rng, is_final=index == planned.last_index)
+        records = [
+            MetadataRecord(quorum=quorum),
+            MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=next_id)),
+        ]
+        data = MetadataEntry(index=index, term=planned.term, time_ms=now_ms, records=records)
+        entries.append(
+            RaftEntry(index=index, term=planned.term, data=data.SerializeToString(), quorum=quorum)
+        )
+    return entries
+
+
+def skip_producer_ids(next_id: int, rng: Random, *, is_final: bool) -> int:
+    """Return the first producer id of a new cluster epoch, or a bound on that of an epoch that was lost.
+
+    The distance is random because one backup may be restored twice, with nothing left to tell of the first
+    time but the producers that are still running.
+    """
+    return next_id + LOST_PRODUCER_IDS + (rng.randrange(LOST_PRODUCER_IDS) if is_final else LOST_PRODUCER_IDS)
+
+
+def sole_member(identity: Identity, address: str) -> QuorumMember:
+    """Return the quorum member of a coordinator that becomes the only voter."""
+    return QuorumMember(
+        coordinator_id=identity.coordinator_id,
+        directory_id=identity.directory_id,
+        address=address,
         voter=True,
         min_feature_level=MIN_FEATURE_LEVEL,
         max_feature_level=MAX_FEATURE_LEVEL,
     )
-    quorum = QuorumRecord(cluster_epoch=planned.cluster_epoch, members=[member])
-    data = MetadataEntry(
-        index=planned.last_index, term=planned.term, time_ms=now_ms, records=[MetadataRecord(quorum=quorum)]
-    )
-    return RaftEntry(
-        index=planned.last_index, term=planned.term, data=data.SerializeToString(), quorum=quorum
-    )
 
 
-def _newest_quorum(identity: Identity, found: Recovered, path: Path) -> QuorumRecord:
-    quorum = None
+def _summarize(identity: Identity, found: Recovered, path: Path) -> _Known:
+    quorum, next_producer_id = None, 1
     for record in _records(found):
         if record.HasField("quorum"):
+            if quorum is not None and record.quorum.cluster_epoch > quorum.cluster_epoch:
+                next_producer_id += LOST_PRODUCER_IDS
             quorum = record.quorum
+        elif record.HasField("producer_ids"):
+            next_producer_id = max(next_producer_id, record.producer_ids.next_producer_id)
         elif record.HasField("cluster") and record.cluster.cluster_id != identity.cluster_id:
             raise CannotRecoverError(
                 f"the log in {path} belongs to cluster {record.cluster.cluster_id}, but the directory "
@@ -147,7 +209,7 @@ def _newest_quorum(identity: Identity, found: Recovered, path: Path) -> QuorumRe
         raise CannotRecoverError(
             f"the log in {path} has no quorum record: it is empty, or was written at feature level 1"
         )
-    return quorum
+    return _Known(_last(found)[0], quorum, next_producer_id)
 
 
 def _records(found: Recovered) -> Iterator[MetadataRecord]:

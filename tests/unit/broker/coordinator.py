@@ -42,6 +42,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MetadataSnapshot,
     PartitionChangeRecord,
     PartitionRecord,
+    ProducerIdsRecord,
     SettingRecord,
     TopicRecord,
     TopicRemovedRecord,
@@ -295,6 +296,7 @@ class FakeCoordinator:
         if self.allocate_error is not None:
             return AllocateProducerIdsResponse(error=to_proto(self.allocate_error))
         first, self._next_id = self._next_id, self._next_id + 3
+        self.commit(MetadataRecord(producer_ids=ProducerIdsRecord(next_producer_id=self._next_id)))
         return AllocateProducerIdsResponse(first_producer_id=first, count=3)
 
 

@@ -3,11 +3,15 @@
 The most severe condition wins: failed, then stalled, then full. A failure is permanent, because the contents
 of the disk are unknown after a failed flush. The other two conditions can clear.
 
+A full directory refuses producers, but the space below `min_free_bytes` is a reserve for the writes without
+which nobody could consume the backlog (see `Reserve`).
+
 This module performs no I/O. Its callers report disk errors and free space to it.
 """
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from pathlib import Path
 
 from streamkeep_common.errors import DiskFullError, DiskStalledError, StorageFailedError
@@ -21,6 +25,16 @@ RESUME_FACTOR = 2
 
 The margin keeps the directory from alternating between full and writable.
 """
+
+
+class Reserve(Enum):
+    """How much of a full directory's remaining space a write may use."""
+
+    NONE = auto()
+    HALF = auto()
+    """For an ordinary topic: transaction markers, and what a replica must copy to store them."""
+    ALL = auto()
+    """For internal topics."""
 
 
 def default_min_free_bytes(total_bytes: int) -> int:
@@ -44,6 +58,7 @@ class LogDirectory:
         """The free space below which appends are rejected. The default depends on the file system's size."""
         self._has_default_threshold = min_free_bytes < 0
         self._free_now = 0
+        self._written_while_full = 0
         self._full = ""
         self._stalled = ""
         self._failed = ""
@@ -85,12 +100,14 @@ class LogDirectory:
         if space.free < self.min_free_bytes:
             self._become_full()
         elif space.free > RESUME_FACTOR * self.min_free_bytes:
-            self._full = ""
+            self._full, self._written_while_full = "", 0
         return self.state != before
 
     def wrote(self, size: int) -> bool:
         """Subtract `size` appended bytes from the free space, and return whether the state changed."""
         self._free_now -= size
+        if self._full:
+            self._written_while_full += size
         if self._full or self._free_now >= self.min_free_bytes:
             return False
         before = self.state
@@ -124,7 +141,7 @@ class LogDirectory:
         self._failed = self._failed or f"{what} {self.path} failed: {error.strerror or error}"
         return self.state != before
 
-    def check_appendable(self, topic_min_free_bytes: int = -1) -> None:
+    def check_appendable(self, topic_min_free_bytes: int = -1, reserve: Reserve = Reserve.NONE) -> None:
         """Raise DiskFullError, DiskStalledError or StorageFailedError if appends are not allowed now.
 
         `topic_min_free_bytes` is the topic's own minimum free space, which may be higher than the broker's.
@@ -133,6 +150,8 @@ class LogDirectory:
             raise StorageFailedError(self._failed)
         if self._stalled:
             raise DiskStalledError(self._stalled)
+        if reserve is Reserve.ALL or (reserve is Reserve.HALF and self._written_while_full < self._free_now):
+            return
         if self._full:
             raise DiskFullError(self._full)
         if self._free_now < topic_min_free_bytes:

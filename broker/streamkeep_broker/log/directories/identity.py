@@ -163,7 +163,7 @@ def read_boot_id(disk: Disk) -> str:
 
 def _take_over(disk: Disk, path: Path, lock: DiskLock, broker_id: int, rng: random.Random) -> Claim:
     boot_id = read_boot_id(disk)
-    found = _read(disk, path)
+    found = read_identity(disk, path)
     if found is None:
         _check_empty(disk, path)
         new = Identity(rng.randbytes(ID_BYTES), broker_id, cluster_id="", boot_id=boot_id)
@@ -206,7 +206,8 @@ def _check_empty(disk: Disk, path: Path) -> None:
         )
 
 
-def _read(disk: Disk, path: Path) -> Identity | None:
+def read_identity(disk: Disk, path: Path) -> Identity | None:
+    """Return the directory's identity, or None if it has none. Raises DirectoryRefusedError or OSError."""
     try:
         data = disk.read_file(path / IDENTITY_NAME)
     except FileNotFoundError:

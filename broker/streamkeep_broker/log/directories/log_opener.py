@@ -94,6 +94,8 @@ class LogOpener:
             log_dir.volume.fail("Listing", error)
             return
         log_dir.checkpointed = found.checkpoints
+        log_dir.position = found.position
+        log_dir.orphaned = found.orphaned
         log_dir.unopened = found.logs
         log_dir.note_gone(found.checkpoints.keys() - found.logs.keys())
         log_dir.remove_leftovers(found.deleted)

@@ -14,7 +14,8 @@ from pathlib import Path
 
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.identity import Claim, bind_to_cluster, mark_clean, note_opened
-from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MISPLACED_SUFFIX
+from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MISPLACED_SUFFIX, ORPHANED_SUFFIX
+from streamkeep_broker.log.directories.position_file import write_position
 from streamkeep_broker.log.directories.startup import FoundLog
 from streamkeep_broker.log.directories.volume import Removals, Volume
 from streamkeep_broker.log.partition_log import PartitionLog
@@ -26,6 +27,8 @@ from streamkeep_broker.log.segment.segment_files import read_largest
 from streamkeep_broker.log.segment.segments import RemovedSegment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
 from streamkeep_common.seams import Disk
+from streamkeep_common.tasks import AutoResetEvent
+from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 
 LOGS_PER_TURN = 500
 """How many logs to process before yielding to the event loop."""
@@ -36,7 +39,9 @@ _logger = logging.getLogger(__name__)
 class OpenDirectory:
     """A log directory that this broker has locked, and its open logs.
 
-    `logs` is keyed by partition directory name.
+    `logs` is keyed by partition directory name. `position` is how far the broker has seen the metadata log,
+    as stored here, and `orphaned` names the logs that are kept although the cluster does not know them.
+    `checkpoint_due` is set when somebody may be waiting for a new log start offset to become durable.
     """
 
     def __init__(
@@ -61,6 +66,11 @@ class OpenDirectory:
         self.spare_descriptors: Callable[[], None] = lambda: None
         """A function that closes idle cached files, which is called when the broker runs out of descriptors.
         """
+        self.position = MetadataPosition()
+        self.orphaned: list[str] = []
+        self.checkpoint_due = AutoResetEvent()
+        self.has_failed_checkpoint = False
+        self.closed_logs = 0
         self._disk = disk
         self._checkpointing = asyncio.Lock()
         self._checkpoints_on_disk: dict[str, Checkpoint] | None = None
@@ -84,6 +94,32 @@ class OpenDirectory:
             partial(bind_to_cluster, self._disk, self.path, self.identity, cluster_id, cluster_epoch)
         )
         self.start_is_known = True
+
+    async def remember(self, position: MetadataPosition) -> bool:
+        """Store how far the broker has seen the metadata log, and return whether that was possible.
+
+        A new cluster epoch is stored only once the logs that it has orphaned are renamed. Otherwise the next
+        start would take them for logs that the cluster has deleted.
+        """
+        try:
+            if position.cluster_epoch != self.position.cluster_epoch:
+                if self.unopened or False in self._leaving.values():
+                    return False
+                await self.volume.run_blocking(partial(self._disk.sync_directory, self.path))
+            await self.volume.run_blocking(partial(write_position, self._disk, self.path, position))
+        except OSError as error:
+            self.write_failed(error)
+            return False
+        self.position = position
+        return True
+
+    async def forget_removed_orphans(self) -> None:
+        """Drop the names in `orphaned` that an operator has removed."""
+        if names := list(self.orphaned):
+            gone = await self.volume.run_blocking(
+                lambda: {name for name in names if not self._disk.exists(self.path / name)}
+            )
+            self.orphaned = [name for name in self.orphaned if name not in gone]
 
     async def note_opened(self) -> None:
         """Store the machine's boot id in the directory, once all its logs have been recovered.
@@ -148,7 +184,9 @@ class OpenDirectory:
         """
         try:
             await self.write_checkpoint()
+            self.has_failed_checkpoint = False
         except OSError as error:
+            self.has_failed_checkpoint = True
             self.write_failed(error)
 
     async def write_checkpoint(self) -> None:
@@ -162,6 +200,15 @@ class OpenDirectory:
                 await self.volume.run_blocking(partial(write_checkpoints, self._disk, self.path, checkpoints))
                 self._checkpoints_on_disk = self.checkpointed = checkpoints
             self._forget_names(gone)
+            self._note_stored_starts(checkpoints)
+
+    def _note_stored_starts(self, checkpoints: dict[str, Checkpoint]) -> None:
+        for name, log in list(self.logs.items()):
+            if log.stored_start_offset < log.log_start_offset and name in checkpoints:
+                stored = min(checkpoints[name].log_start_offset, log.log_start_offset)
+                if stored > log.stored_start_offset and not log.is_suspended:
+                    log.stored_start_offset = stored
+                    log.owner.log_advanced()
 
     async def _collect_checkpoints(self) -> dict[str, Checkpoint]:
         checkpoints = {name: found.checkpoint for name, found in self.unopened.items()}
@@ -250,20 +297,22 @@ class OpenDirectory:
         self._leaving[name] = False
         self.volume.flusher.forget(log, partial(self._rename_deleted, log))
 
-    def set_aside(self, name: str) -> None:
-        """Stop using a log but keep its files. Its directory is renamed once no flush uses it."""
+    def set_aside(self, name: str, suffix: str = MISPLACED_SUFFIX) -> None:
+        """Stop using a log but keep its files. Its directory gets `suffix` once no flush uses it."""
         log = self.logs.pop(name)
         log.cancel_pending_removals()
         self._leaving[name] = False
-        self.volume.flusher.forget(log, partial(self._rename_misplaced, log))
+        self.volume.flusher.forget(log, partial(self._rename_kept, log, suffix))
 
     def _rename_deleted(self, log: PartitionLog) -> None:
         deleted_path = self._rename(log, DELETED_SUFFIX)
         if deleted_path is not None:
             self.removals.put(partial(_remove_log, self._disk, log, deleted_path))
 
-    def _rename_misplaced(self, log: PartitionLog) -> None:
-        self._rename(log, MISPLACED_SUFFIX)
+    def _rename_kept(self, log: PartitionLog, suffix: str) -> None:
+        kept_path = self._rename(log, suffix)
+        if kept_path is not None and suffix == ORPHANED_SUFFIX:
+            self.orphaned.append(kept_path.name)
         log.close_files()
 
     def _rename(self, log: PartitionLog, suffix: str) -> Path | None:
@@ -324,6 +373,7 @@ class OpenDirectory:
     def _close_cleanly(self) -> None:
         for log in self.logs.values():
             log.close()
+            self.closed_logs += 1
         self.volume.sync()
         mark_clean(self._disk, self.path)
 
@@ -366,6 +416,7 @@ def _mark_start_and_remove(disk: Disk, segment: RemovedSegment) -> None:
             # There is no space even for a directory entry. After a crash now, the replica would be copied
             # again.
     _remove_segment(disk, segment)
+    disk.sync_directory(segment.start_path.parent)  # a crash must not fill the disk with the segment again
 
 
 def _remove_log(disk: Disk, log: PartitionLog, deleted_path: Path) -> None:

@@ -14,6 +14,7 @@ from streamkeep_common.limits import ID_BYTES
 DELETED_SUFFIX = ".deleted"
 DAMAGED_SUFFIX = ".damaged"
 MISPLACED_SUFFIX = ".misplaced"
+ORPHANED_SUFFIX = ".orphaned"
 
 # File names are limited to 255 bytes and a topic name may have 249, so longer ones are shortened and marked.
 _MAX_TOPIC_CHARACTERS = 190

@@ -23,9 +23,11 @@ from streamkeep_broker.log.directories.partition_name import (
     DAMAGED_SUFFIX,
     DELETED_SUFFIX,
     MISPLACED_SUFFIX,
+    ORPHANED_SUFFIX,
     PartitionName,
     parse_directory_name,
 )
+from streamkeep_broker.log.directories.position_file import POSITION_NAME, read_position
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, FILE_NAME, Checkpoint, read_checkpoints
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_broker.log.sealed_text import BrokenSealError
@@ -33,6 +35,7 @@ from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
 from streamkeep_broker.log.segment.files import OUT_OF_SPACE
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.seams import Disk, FileSystem, Workers
+from streamkeep_proto.v1.metadata_pb2 import MetadataPosition
 
 RECOVERY_WORKERS_PER_DIRECTORY = 2
 """The number of threads that recover one directory's logs.
@@ -40,7 +43,7 @@ RECOVERY_WORKERS_PER_DIRECTORY = 2
 Several help, because scanning is mostly checksums in C and disk waits.
 """
 
-_OTHER_NAMES = frozenset({IDENTITY_NAME, LOCK_NAME, CLEAN_NAME, FILE_NAME, "lost+found"})
+_OTHER_NAMES = frozenset({IDENTITY_NAME, LOCK_NAME, CLEAN_NAME, FILE_NAME, POSITION_NAME, "lost+found"})
 
 _logger = logging.getLogger(__name__)
 
@@ -122,6 +125,8 @@ class Found(NamedTuple):
     logs: dict[str, FoundLog]
     deleted: list[str]
     checkpoints: dict[str, Checkpoint]
+    position: MetadataPosition
+    orphaned: list[str]
 
 
 class Recovered(NamedTuple):
@@ -137,10 +142,17 @@ class Recovered(NamedTuple):
 
 def list_logs(disk: Disk, path: Path) -> Found:
     """List a log directory and read its checkpoints. Blocking. Raises OSError."""
-    found = Found({}, [], _checkpoints(disk, path))
+    found = Found({}, [], _checkpoints(disk, path), read_position(disk, path), [])
     for name in disk.list_directory(path):
         if name.endswith(DELETED_SUFFIX):
             found.deleted.append(name)
+        elif name.endswith(ORPHANED_SUFFIX):
+            found.orphaned.append(name)
+            _logger.warning(
+                "%s holds a log that the cluster no longer knows, and that may be the only copy of its "
+                "records; save what you need (`streamctl log dump`), then remove it",
+                path / name,
+            )
         elif name.endswith((DAMAGED_SUFFIX, MISPLACED_SUFFIX)):
             why = name.rpartition(".")[2]
             _logger.warning(

@@ -14,6 +14,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from streamkeep_broker.log.producers.transaction_states import OpenTransaction, TransactionStates
@@ -237,18 +238,27 @@ class ProducerStates:
                 del self._states[producer_id]
 
     def expire(self, now_ms: int, expiration_ms: int) -> None:
-        """Forget the producers whose last batch was appended more than `expiration_ms` ago.
-
-        A producer is kept if it has an open transaction, or if its last batch is a transaction marker that is
-        younger than `MIN_FENCE_MS`.
-        """
+        """Forget the `forgettable` producers whose last batch was appended more than `expiration_ms` ago."""
         oldest_ms = now_ms - expiration_ms
-        silent = [key for key, state in self._states.items() if state.batches[-1].append_time_ms < oldest_ms]
-        for producer_id in silent:
-            last = self._states[producer_id].batches[-1]
+        for producer_id in [
+            each for each, last in self.forgettable(now_ms) if last.append_time_ms < oldest_ms
+        ]:
+            self.forget(producer_id)
+
+    def forgettable(self, now_ms: int) -> Iterator[tuple[int, StoredBatch]]:
+        """Yield the id and the last batch of each producer that may be forgotten.
+
+        A producer must be kept if it has an open transaction, or if its last batch is a transaction marker
+        that is younger than `MIN_FENCE_MS`.
+        """
+        for producer_id, state in self._states.items():
+            last = state.batches[-1]
             is_fence = last.first_sequence == NO_SEQUENCE and now_ms - last.append_time_ms < MIN_FENCE_MS
             if not is_fence and producer_id not in self.transactions.open:
-                del self._states[producer_id]
+                yield producer_id, last
+
+    def forget(self, producer_id: int) -> None:
+        del self._states[producer_id]
 
 
 def _fenced(producer_id: int, known_epoch: int, epoch: int) -> ProducerFencedError:

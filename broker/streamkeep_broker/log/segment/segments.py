@@ -12,6 +12,7 @@ acknowledged as durable.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -188,11 +189,14 @@ class Segments:
 
     def roll(self, producers: ProducerStates) -> None:
         """Start a new segment. On OSError the segments are unchanged."""
+        write_indexes(self._files, self.active, self.unsynced)
+        self._write_snapshot(producers, self.active.next_offset)
+        self._begin_segment()
+
+    def _begin_segment(self) -> None:
         rolled = self.active
         assert rolled.index is not None
         base_offset = rolled.next_offset
-        write_indexes(self._files, rolled, self.unsynced)
-        self._write_snapshot(producers, base_offset)
         path = offset_path(self._directory, base_offset, LOG_SUFFIX)
         self._disk.open(path, create=True).close()
         self.active = Segment.empty(base_offset, self._files.open(path))
@@ -287,18 +291,21 @@ class Segments:
         return [self._removed(segment) for segment in removed]
 
     def _roll_if_room(self, producers: ProducerStates) -> bool:
-        """Roll the active segment and return True, or return False if the disk is too full for that.
+        """Roll the active segment, which is about to be removed, and return whether the disk allowed that.
 
-        A full disk does not raise an error here, so that retention can go on to free space by deleting older
-        segments.
+        Without room for a producer snapshot, an empty file is all that the new segment gets. A crash before
+        the next snapshot then forgets the producers, as if they had expired. A full disk does not raise an
+        error here, so that retention can go on to free space by deleting older segments.
         """
-        try:
-            self.roll(producers)
-        except OSError as error:
-            if error.errno not in OUT_OF_SPACE:
-                raise
-            return False
-        return True
+        for roll in (partial(self.roll, producers), self._begin_segment):
+            try:
+                roll()
+            except OSError as error:
+                if error.errno not in OUT_OF_SPACE:
+                    raise
+            else:
+                return True
+        return False
 
     def _removed(self, segment: Segment) -> RemovedSegment:
         paths = [offset_path(self._directory, segment.base_offset, suffix) for suffix in SEGMENT_SUFFIXES]

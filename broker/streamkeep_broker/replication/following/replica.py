@@ -237,7 +237,7 @@ class FollowingReplica:
             log_end_offset=log.log_end_offset,
             flushed_end_offset=log.flushed_end_offset,
             last_epoch=log.last_epoch,
-            log_start_offset=log.log_start_offset,
+            log_start_offset=log.stored_start_offset,
         )
 
     def take(self, push: ReplicaPush) -> None:
@@ -251,7 +251,6 @@ class FollowingReplica:
             self._end(push)
             return
         frames = push.frames
-        log_start_offset = self._log.log_start_offset
         try:
             if frames:
                 self._append(frames, push.previous_end_offset)
@@ -261,8 +260,6 @@ class FollowingReplica:
                 partition.learn(high_watermark=push.high_watermark, log_start_offset=push.log_start_offset)
             self._fail(error)
             return
-        if self._log.log_start_offset > log_start_offset:
-            self._moved()  # a DeleteRecords request may wait for this log start
         if push.compaction_limit:
             self._log.compaction_limit = push.compaction_limit
         if push.probe > self._probe:
@@ -271,14 +268,14 @@ class FollowingReplica:
         state.took(frames=bool(frames))
 
     def acknowledge(self) -> FollowerAck:
-        """Return an acknowledgement with the log's current end, flushed end and start offsets."""
+        """Return an acknowledgement with the log's current end, flushed end and durable start offsets."""
         log = self._log
         self._unacknowledged_bytes = 0
         return FollowerAck(
             subscription=self._state.subscription,
             log_end_offset=log.log_end_offset,
             flushed_end_offset=log.flushed_end_offset,
-            log_start_offset=log.log_start_offset,
+            log_start_offset=log.stored_start_offset,
             probe=self._probe,
         )
 
@@ -293,6 +290,7 @@ class FollowingReplica:
             frames,
             previous_end_offset=previous_end_offset,
             leader_epoch=self._state.leader_epoch,
+            uses_reserve=self.partition.uses_reserve,
         )
         self._last_error_type = None
         self._logs.request_flush(log, unhurried=self._state.lane is Lane.CATCH_UP)
@@ -380,7 +378,7 @@ class FollowingReplica:
         self._timer = None
         if self._state.waits_for_disk:
             try:
-                self._logs.directory_of(self._log).check_appendable(self._log.settings.min_free_bytes)
+                self._logs.check_appendable(self._log, uses_reserve=self.partition.uses_reserve)
             except StreamkeepError as error:
                 self._disk_waits += 1
                 if not isinstance(error, DiskFullError) or self._disk_waits % ASKED_WHILE_FULL:

@@ -1,7 +1,6 @@
-"""DeleteRecords requests that wait until every in-sync replica has the new log start offset.
+"""DeleteRecords requests that wait until every in-sync replica has the new log start offset on disk.
 
-The wait ensures that deleted records cannot reappear under a new leader. This corresponds to Kafka's
-DelayedDeleteRecords.
+The wait ensures that deleted records cannot reappear under a new leader or after a crash.
 
 This module performs no I/O.
 """

@@ -70,6 +70,8 @@ class Followers:
         self._since_s = since_s
         self._directories: Mapping[int, bytes] = {}
         self._brokers: Mapping[int, BrokerImage] = {}
+        self.full: tuple[int, ...] = ()
+        """The live replicas, the leader among them, whose log directories are reported to be full."""
         self._progress: dict[int, FollowerProgress] = {}
         self._subscriptions: dict[int, Subscription] = {}
 
@@ -89,6 +91,9 @@ class Followers:
         """
         self._directories = directories
         self._brokers = brokers
+        self.full = tuple(
+            each for each, at in directories.items() if _is_live_and_full(brokers.get(each), at)
+        )
         for follower_id, progress in list(self._progress.items()):
             try:
                 self.check(follower_id, progress.broker_epoch)
@@ -241,6 +246,7 @@ class Followers:
             broker_id=follower_id,
             live=broker is not None and not broker.fenced,
             has_good_directory=broker is not None and _is_good(broker, self._directories[follower_id]),
+            is_full=follower_id in self.full,
             follows=follower_id in self._subscriptions,
             acknowledged_end=None if progress is None else progress.acknowledged_end(durability),
             caught_up_s=self._since_s if progress is None else progress.caught_up_s,
@@ -251,6 +257,9 @@ class Followers:
 
 
 def _is_good(broker: BrokerImage, directory_id: bytes) -> bool:
-    """Return whether the directory is online and neither stalled nor full."""
-    bad = broker.is_stalled(directory_id) or broker.is_full(directory_id)
-    return directory_id in broker.directory_ids and not bad
+    """Return whether the directory is online and not stalled."""
+    return directory_id in broker.directory_ids and not broker.is_stalled(directory_id)
+
+
+def _is_live_and_full(broker: BrokerImage | None, directory_id: bytes) -> bool:
+    return broker is not None and not broker.fenced and broker.is_full(directory_id)

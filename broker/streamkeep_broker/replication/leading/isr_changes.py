@@ -29,7 +29,7 @@ class Candidate(NamedTuple):
     """Whether the follower's broker is registered and unfenced, according to the leader's metadata."""
     # The coordinator rejects an ISR change as a whole, so one ineligible replica would block other changes.
     has_good_directory: bool
-    """Whether the replica's log directory is online, and neither stalled nor full."""
+    """Whether the replica's log directory is online and not stalled."""
     follows: bool
     """Whether the follower is currently subscribed to the partition, so that the leader sends it records."""
     acknowledged_end: int | None
@@ -40,6 +40,8 @@ class Candidate(NamedTuple):
     log_start_offset: int = 0
     advanced_s: float = -math.inf
     """When this follower last acknowledged a higher offset to the leader."""
+    is_full: bool = False
+    """Whether the replica's log directory is too full for producers."""
 
     @property
     def is_fit(self) -> bool:
@@ -62,6 +64,8 @@ class IsrRules(NamedTuple):
     """The log start offset that a follower needs to join the ISR, so that deleted records cannot reappear."""
     required: int = 1
     """The number of in-sync replicas that a write needs."""
+    is_short: bool = False
+    """Whether the ISR has fewer replicas than that, so that one on a full disk may join it."""
 
     def pace_s(self, in_sync: Iterable[Candidate]) -> float:
         """Return the last time at which at least min ISR replicas, including the leader, were caught up."""
@@ -91,12 +95,15 @@ class IsrRules(NamedTuple):
         """
         end = candidate.acknowledged_end
         has_start = candidate.log_start_offset >= self.log_start_offset
-        return candidate.is_fit and has_start and end is not None and end >= self.joining_end
+        return self._is_welcome(candidate) and has_start and end is not None and end >= self.joining_end
 
     def is_near(self, candidate: Candidate) -> bool:
         """Return whether a healthy follower is slightly too far behind to join the ISR."""
-        trails = candidate.is_fit and not self.may_join(candidate)
+        trails = self._is_welcome(candidate) and not self.may_join(candidate)
         return trails and self.now_s - candidate.seen_caught_up_s <= NEAR_S
+
+    def _is_welcome(self, candidate: Candidate) -> bool:
+        return candidate.is_fit and (self.is_short or not candidate.is_full)
 
 
 class IsrChanges:
@@ -152,12 +159,15 @@ class IsrChanges:
         if self.in_flight:
             return None
         pace_s = rules.pace_s(each for each in candidates if each.broker_id in self.committed)
-        members = tuple(
-            each.broker_id
+        members = [
+            each
             for each in candidates
             if (rules.may_stay(each, pace_s) if each.broker_id in self.committed else rules.may_join(each))
-        )
-        wanted = (self._leader_id, *members)
+        ]
+        without_full = [each for each in members if each.broker_id in self.committed or not each.is_full]
+        if 1 + len(without_full) >= rules.required:
+            members = without_full
+        wanted = (self._leader_id, *(each.broker_id for each in members))
         changed = frozenset(wanted) != frozenset(self.committed)
         return wanted if changed or self._unsettled or completes_move else None
 

@@ -20,6 +20,7 @@ from streamkeep_broker.replication.leading.isr_changes import IsrChanges, IsrRul
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend, PendingAppends
 from streamkeep_common.errors import (
     BatchTooLargeError,
+    DiskFullError,
     DuplicateSequenceError,
     InvalidTimestampError,
     MissingKeyError,
@@ -212,8 +213,7 @@ class Leadership:
         is_own: bool,
     ) -> int:
         """Append a batch, and return the offset that the high watermark must reach to acknowledge it."""
-        if self._lacks_replicas():
-            raise NotEnoughReplicasError(self._describe_isr_shortage())
+        self._check_enough_replicas()
         log = self._log
         now_ms = self._clock.now_ms()
         stored: Appended | Duplicate | None = None
@@ -223,9 +223,13 @@ class Leadership:
             else:
                 stored = self._check_produced(batch, payload, converted, now_ms=now_ms)
         if stored is None:
+            if not is_own:
+                self._check_room()
             if log.settings.timestamp_type != "append":  # the append time is then used only for expiry
                 now_ms = self._logs.retention_clock.stamp_ms()
-            stored = self._logs.append(log, batch, payload, leader_epoch=self.leader_epoch, now_ms=now_ms)
+            stored = self._logs.append(
+                log, batch, payload, leader_epoch=self.leader_epoch, now_ms=now_ms, uses_reserve=is_own
+            )
             # Notify the followers before flushing locally, because their flushes can only start later.
             for subscription in self._followers:
                 subscription.appended()
@@ -243,8 +247,8 @@ class Leadership:
         if not frames:
             return
         self._wake()
-        if self._lacks_replicas():
-            raise NotEnoughReplicasError(self._describe_isr_shortage())
+        self._check_enough_replicas()
+        self._check_room()
         log = self._log
         try:
             self._logs.append_frames(
@@ -355,7 +359,7 @@ class Leadership:
     # --- deleting ---
 
     def wait_for_log_start(self, pending: PendingDeletion, log_start_offset: int) -> None:
-        """Complete `pending` once every in-sync replica's log starts at `log_start_offset` or later."""
+        """Complete `pending` once every in-sync replica has stored `log_start_offset`, or a later start."""
         self._deletions.add(pending, log_start_offset)
         self._release_deletions()
 
@@ -364,12 +368,12 @@ class Leadership:
         self._deletions.forget(pending)
 
     def _release_deletions(self) -> None:
-        """Complete the DeleteRecords requests whose new log start offset every in-sync replica has adopted.
+        """Complete the DeleteRecords requests whose new log start offset every in-sync replica has stored.
 
-        Replicas that have been proposed for the ISR must have adopted it too, because they might lead next.
+        Replicas that have been proposed for the ISR must have stored it too, because they might lead next.
         """
         starts = self._followers.log_starts()
-        starts[self._image.leader] = self._log.log_start_offset
+        starts[self._image.leader] = self._log.stored_start_offset
         least = least_acknowledged_end(
             starts, committed=self._isr.committed, additions=self._isr.additions, required=0
         )
@@ -581,6 +585,7 @@ class Leadership:
             replica_lag_s=self._replica_lag_s + 2 * self._logs.flush_delay_s,
             log_start_offset=self._log.log_start_offset,
             required=self._required,
+            is_short=self._lacks_replicas(),
         )
 
     def _propose_additions(self) -> None:
@@ -602,6 +607,27 @@ class Leadership:
 
     def _lacks_replicas(self) -> bool:
         return len(self._isr.committed) < self._required
+
+    def _check_enough_replicas(self) -> None:
+        """Raise NotEnoughReplicasError below min ISR, or DiskFullError if full disks are a cause of that."""
+        if not self._lacks_replicas():
+            return
+        if lacking := [each for each in self._followers.full if each not in self._isr.committed]:
+            raise DiskFullError(f"{self._describe_full(lacking)}, and {self._describe_isr_shortage()}")
+        raise NotEnoughReplicasError(self._describe_isr_shortage())
+
+    def _check_room(self) -> None:
+        """Raise DiskFullError if an in-sync follower could store a producer's batch only in its reserve."""
+        if self._followers.full:
+            self._logs.check_appendable(self._log)  # the leader knows more about its own disk
+            followers = set(self._isr.committed) - {self._image.leader}
+            if full := [each for each in self._followers.full if each in followers]:
+                raise DiskFullError(f"{self._describe_full(full)}, and {self.name} needs that replica")
+
+    def _describe_full(self, broker_ids: list[int]) -> str:
+        return " and ".join(
+            f"the disk of broker {each} is full (`streamctl broker describe {each}`)" for each in broker_ids
+        )
 
     def _describe_isr_shortage(self) -> str:
         in_sync = ", ".join(str(each) for each in sorted(self._isr.committed)) or "none"

@@ -81,6 +81,13 @@ def _write(invocation: Invocation, item: Item, *, with_records: bool) -> None:
     "--data-dir", type=_existing_directory, required=True, help="Data directory of the surviving coordinator."
 )
 @click.option("--address", default="", metavar="HOST:PORT", help="Its new address.  [default: unchanged]")
+@click.option(
+    "--after-epoch",
+    type=click.IntRange(0),
+    default=0,
+    metavar="EPOCH",
+    help="The cluster's latest epoch, if it was recovered since this directory was copied.",
+)
 @dry_run_option
 @yes_option
 @local_options
@@ -92,16 +99,18 @@ def recover(
     force_new_cluster: bool,
     data_dir: Path,
     address: str,
+    after_epoch: int,
     dry_run: bool,
     yes: bool,
 ) -> None:
-    """Recover the cluster from one coordinator after a majority was permanently lost.
+    """Recover the cluster from one coordinator after a majority was lost, or after a restore.
 
     This is a last resort, for when the lost coordinators can never be started again. The coordinator that
     owns this directory, which must be stopped, becomes the only one. Its whole log is treated as committed,
     so the latest metadata changes may be missing, and changes that were never acknowledged may appear. The
     cluster keeps its id and gets a new epoch. Coordinators of the old epoch are rejected, so that they cannot
-    bring back conflicting decisions.
+    bring back conflicting decisions. Each partition then waits for its replicas and elects the longest log.
+    Brokers set aside the logs that the recovered metadata does not know.
 
     If several coordinators are left, pick the one whose last entry has the highest term, and of those the
     highest index (`streamctl coordinator log dump` shows both). Start it, empty the directories of the
@@ -112,22 +121,27 @@ def recover(
             "this creates a new cluster from one coordinator's data, and loses any changes that only "
             "the others had; pass --force-new-cluster if the other coordinators are permanently lost"
         )
-    planned = _recover(data_dir, address, dry_run=True)
+    planned = _recover(data_dir, address, after_epoch, dry_run=True)
     _show(invocation, planned)
     if dry_run:
         note("Nothing was changed.")
         return
-    if not yes and not sys.stdin.isatty():
-        raise click.UsageError("cannot ask for confirmation without a terminal; pass --yes")
-    confirm("Recover by force? This cannot be undone.", yes=yes)
-    done = _recover(data_dir, address, dry_run=False)
+    confirm_recovery("Recover by force? This cannot be undone.", yes=yes)
+    done = _recover(data_dir, address, after_epoch, dry_run=False)
     note(
         f"Coordinator {done.coordinator_id} is the only one of cluster {done.cluster_id} in epoch"
         f" {done.cluster_epoch}. Start it, then add others with `streamctl quorum add`."
     )
 
 
-def _recover(data_dir: Path, address: str, *, dry_run: bool) -> ForcedRecovery:
+def confirm_recovery(question: str, *, yes: bool) -> None:
+    """Ask before a recovery. Unlike other commands, one never goes ahead unasked without a terminal."""
+    if not yes and not sys.stdin.isatty():
+        raise click.UsageError("cannot ask for confirmation without a terminal; pass --yes")
+    confirm(question, yes=yes)
+
+
+def _recover(data_dir: Path, address: str, after_epoch: int, *, dry_run: bool) -> ForcedRecovery:
     import random
 
     from streamkeep_common.seams.real.clock import RealClock
@@ -137,7 +151,13 @@ def _recover(data_dir: Path, address: str, *, dry_run: bool) -> ForcedRecovery:
     path = data_dir.absolute()
     now_ms = RealClock().now_ms()
     return recover_by_force(
-        RealDisk(), path, random.SystemRandom(), now_ms=now_ms, address=address, dry_run=dry_run
+        RealDisk(),
+        path,
+        random.SystemRandom(),
+        now_ms=now_ms,
+        address=address,
+        after_epoch=after_epoch,
+        dry_run=dry_run,
     )
 
 
@@ -147,7 +167,7 @@ def _show(invocation: Invocation, planned: ForcedRecovery) -> None:
         for member in planned.former
         if member.coordinator_id != planned.coordinator_id
     ]
-    data = asdict(planned) | {"uncommitted": planned.uncommitted, "lost": lost}
+    data = asdict(planned) | {"lost": lost}
     del data["former"]
     columns = ("CLUSTER", "NEW EPOCH", "COORDINATOR", "ADDRESS", "TERM", "LAST INDEX", "COMMITTED")
     cells = (planned.coordinator_id, planned.address, planned.term, planned.last_index)

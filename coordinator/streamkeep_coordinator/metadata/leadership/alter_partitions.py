@@ -25,7 +25,7 @@ from streamkeep_common.image import ClusterImage, LeaderAndIsr, PartitionImage, 
 from streamkeep_coordinator.metadata.decision import Decision, Draft
 from streamkeep_coordinator.metadata.elections import NO_BROKERS, elect
 from streamkeep_coordinator.metadata.find import current_broker, find_partition
-from streamkeep_coordinator.metadata.members import is_good
+from streamkeep_coordinator.metadata.members import is_full, is_stalled, is_usable
 from streamkeep_coordinator.metadata.partition_changes import Change, PartitionChanges
 from streamkeep_coordinator.metadata.placement.reassign import complete_reassignment
 from streamkeep_coordinator.metadata.topic_settings import is_unclean_allowed, min_insync_replicas
@@ -142,8 +142,9 @@ class _Altering:
             return None
         if member.broker_id in self._leaving:
             return "is shutting down"
-        return (
-            None
-            if is_good(self._image, current, member.broker_id)
-            else "has an offline, stalled or full log directory"
-        )
+        # Below min ISR, even a replica on a full disk is needed.
+        minimum = min_insync_replicas(self._image.topics[current.topic_id])
+        is_short = len(current.isr) < current.required_isr(minimum)
+        replica = (self._image, current, member.broker_id)
+        is_fit = is_usable(*replica) and not is_stalled(*replica) and (is_short or not is_full(*replica))
+        return None if is_fit else "has an offline, stalled or full log directory"

@@ -141,7 +141,9 @@ class _Electing:
             leader_and_isr = self._by_force(found, placed)
         if not leader_and_isr.leader:
             raise EligibleLeadersNotAvailableError(
-                f"no live broker has a usable log directory for a replica of {found.name}"
+                f"no live broker has a usable log directory for a replica of {found.name}; if its brokers "
+                f"are gone for good, first name live ones with `streamctl partition reassign -p "
+                f"{found.topic.name}:{partition.partition}=BROKER`, and it starts again empty"
             )
         minimum = min_insync_replicas(found.topic)
         moved = complete_reassignment(self._image, placed, leader_and_isr, min_insync_replicas=minimum)

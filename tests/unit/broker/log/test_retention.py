@@ -137,8 +137,8 @@ async def test_retention_goes_on_when_the_disk_is_full() -> None:
     publish(disk, log)
     disk.set_capacity(disk.used())
     removed = log.take_unneeded_segments(NOW_MS + 5000)
-    assert len(removed) == 2
-    assert len(log.segments) == 1
+    assert len(removed) == 3
+    assert [segment.size for segment in log.segments] == [0]
 
 
 async def test_a_reader_that_retention_overtakes_hears_that_its_offset_is_gone() -> None:

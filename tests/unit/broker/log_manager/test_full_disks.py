@@ -7,7 +7,9 @@ import errno
 
 import pytest
 
+from streamkeep_broker.log.directories.directory import LogDirectory, Reserve
 from streamkeep_common.errors import DiskFullError
+from streamkeep_common.seams import FileSystemSpace
 from streamkeep_common.settings import TopicSettings
 from streamkeep_proto.v1 import broker_pb2
 from tests.sim.simulation import Simulation, run_simulation
@@ -198,3 +200,36 @@ async def test_a_full_disk_at_the_start_is_served_read_only(sim: Simulation) -> 
     with pytest.raises(DiskFullError):
         append(manager, log, b"x")
     await manager.stop()
+
+
+@simulated
+async def test_deleting_all_records_frees_a_disk_without_a_byte_left_and_survives_a_crash(
+    sim: Simulation,
+) -> None:
+    host = Host(sim)
+    manager = await host.start(min_free_bytes=1000)
+    log = create(manager)
+    for _ in range(10):
+        await acknowledge(manager, log, b"x" * 10_000)
+    used = host.disk.used(DISK1)
+    host.disk.set_capacity(used, mount=DISK1)
+    log.delete_records(10)
+    manager.store_log_start(log)
+    await asyncio.sleep(4)
+    assert host.disk.used(DISK1) < used // 10 and log.stored_start_offset == 10
+    host.die(power_cut=True)
+    (log,) = await host.start()
+    assert (log.log_start_offset, log.log_end_offset, list(log.defects)) == (10, 10, [])
+
+
+def test_ordinary_topics_leave_half_of_the_reserve_to_the_internal_ones() -> None:
+    directory = LogDirectory(DISK1, min_free_bytes=1000)
+    directory.measured(FileSystemSpace(total=10_000, free=900))
+    with pytest.raises(DiskFullError):
+        directory.check_appendable()
+    directory.wrote(400)
+    directory.check_appendable(reserve=Reserve.HALF)
+    directory.wrote(100)
+    with pytest.raises(DiskFullError):
+        directory.check_appendable(reserve=Reserve.HALF)
+    directory.check_appendable(reserve=Reserve.ALL)

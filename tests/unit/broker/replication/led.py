@@ -29,17 +29,32 @@ class HandLogs:
     """The door to the log; flushes happen when the test says so."""
 
     flush_delay_s = 0.0
+    stores_starts = True
 
     def __init__(self, clock: ManualClock) -> None:
         self.retention_clock = RetentionClock(clock)
 
     def append(
-        self, log: PartitionLog, batch: RecordBatch, payload: bytes, *, leader_epoch: int, now_ms: int
+        self,
+        log: PartitionLog,
+        batch: RecordBatch,
+        payload: bytes,
+        *,
+        leader_epoch: int,
+        now_ms: int,
+        uses_reserve: bool,
     ) -> Appended:
         return log.append(batch, payload, leader_epoch=leader_epoch, now_ms=now_ms)
 
     def request_flush(self, log: PartitionLog) -> None:
         """The test flushes."""
+
+    def check_appendable(self, log: PartitionLog) -> None:
+        """The disk always has room."""
+
+    def store_log_start(self, log: PartitionLog) -> None:
+        if self.stores_starts:
+            log.stored_start_offset = log.log_start_offset
 
 
 class Pending(PendingAppend):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from streamkeep_broker.replication.leading.deletions import PendingDeletion
 from streamkeep_common.errors import NotLeaderError, StreamkeepError
-from tests.unit.broker.replication.led import Follower, Led, image
+from tests.unit.broker.replication.led import Follower, HandLogs, Led, image
 
 
 class Deletion(PendingDeletion):
@@ -67,6 +67,17 @@ def test_a_leader_alone_waits_for_nobody() -> None:
     world, _, _ = filled()
     world.apply(image(isr=(1,), partition_epoch=2))
     assert delete(world, 2).told == [None]
+
+
+def test_the_leader_must_have_the_log_start_on_disk(monkeypatch) -> None:
+    monkeypatch.setattr(HandLogs, "stores_starts", False)
+    world, _, _ = filled(isr=(1, 2, 3))
+    world.apply(image(isr=(1,), partition_epoch=2))
+    deletion = delete(world, 2)
+    assert deletion.told == []
+    world.partition.log.stored_start_offset = 2
+    world.partition.log_advanced()
+    assert deletion.told == [None]
 
 
 def test_a_leader_that_leads_no_more_says_so() -> None:

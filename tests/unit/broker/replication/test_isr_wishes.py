@@ -114,14 +114,16 @@ def test_a_replica_that_is_fenced_is_not_proposed_and_is_as_soon_as_it_is_not() 
     assert world.wanted() == [1, 2, 3]
 
 
-def test_a_replica_on_a_full_disk_does_not_keep_another_one_from_coming_back() -> None:
-    """An idle partition: it has all that is acknowledged, and would be refused with whoever comes with it."""
+def test_a_replica_on_a_full_disk_joins_only_if_min_isr_needs_it() -> None:
+    """An idle partition: the replica has all that is acknowledged."""
     world = Led()
     world.apply(image(isr=(1,)), full=(3,))
     world.follow(3)
-    assert (world.wanted(), world.due) == (None, 0)
+    assert (world.wanted(), world.due) == ([1, 3], 1)
     world.follow(2)
     assert world.wanted() == [1, 2]
+    world.apply(image(isr=(1, 2)), full=(3,))
+    assert world.wanted() is None
     world.apply(image(isr=(1,)))
     assert world.wanted() == [1, 2, 3]
 

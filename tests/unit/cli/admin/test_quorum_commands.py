@@ -18,7 +18,11 @@ from streamctl.main import cli
 from streamctl.ui.output import note
 from streamkeep_common.errors import InvalidQuorumChangeError, NoQuorumError
 from streamkeep_proto.v1 import raft_pb2
-from streamkeep_proto.v1.coordinator_pb2 import DescribeClusterResponse, UpgradeFeaturesResponse
+from streamkeep_proto.v1.coordinator_pb2 import (
+    DescribeClusterResponse,
+    DescribeFeaturesResponse,
+    UpgradeFeaturesResponse,
+)
 from streamkeep_proto.v1.raft_pb2 import (
     ChangeQuorumResponse,
     DescribeQuorumResponse,
@@ -72,6 +76,7 @@ class FakeAdmin:
     bootstrap: str = ""
     active_afterwards: int = 2
     refusal: Exception | None = None
+    broker_levels: dict[int, int] = field(default_factory=lambda: {1: 2, 2: 2})
 
     async def describe_quorum(self) -> DescribeQuorumResponse:
         return self.quorums.pop(0) if len(self.quorums) > 1 else self.quorums[0]
@@ -94,11 +99,17 @@ class FakeAdmin:
         self._change("init", *members)
         return InitializeClusterResponse(cluster_id=CLUSTER_ID)
 
+    async def describe_features(self) -> DescribeFeaturesResponse:
+        found = DescribeFeaturesResponse()
+        for number, level in self.broker_levels.items():
+            found.processes.add(role="broker", id=number, address=f"host{number}:7201", max_level=level)
+        return found
+
     async def upgrade_features(
         self, *, level: int = 0, validate_only: bool = False
     ) -> UpgradeFeaturesResponse:
         self._change("upgrade", level, validate_only)
-        return UpgradeFeaturesResponse(previous_level=1, level=level or 2)
+        return UpgradeFeaturesResponse(previous_level=1, level=level or min(self.broker_levels.values()))
 
     def _change(self, *what: Any) -> ChangeQuorumResponse:
         self.asked.append(what)
@@ -253,6 +264,14 @@ def test_upgrade_says_from_where_to_where(admin: FakeAdmin) -> None:
     assert "Would raise the feature level from 1 to 2" in streamctl("cluster", "upgrade", "--dry-run").stderr
     assert "already" in streamctl("cluster", "upgrade", "--level", "1").stderr
     assert admin.asked == [("upgrade", 0, True), ("upgrade", 1, False)]
+
+
+@pytest.mark.parametrize(("oldest", "exit_code"), [(1, ExitCode.FAILED), (2, 0)])
+def test_upgrade_names_the_processes_that_hold_it_back(admin: FakeAdmin, oldest: int, exit_code: int) -> None:
+    admin.broker_levels = {1: 3, 2: oldest}
+    result = streamctl("cluster", "upgrade")
+    said = " ".join(result.stderr.split())
+    assert result.exit_code == exit_code and "broker 2 at host2:7201" in said and "broker 1" not in said
 
 
 def test_the_cluster_shows_its_quorum_and_what_an_upgrade_would_bring(admin: FakeAdmin) -> None:

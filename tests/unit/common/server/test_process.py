@@ -177,6 +177,25 @@ def test_stopping_is_bounded() -> None:
     assert "the next start will run recovery" in err
 
 
+def test_a_shutdown_goes_on_while_the_component_asks_for_more_time() -> None:
+    program = """
+class Slow(Component):
+    asked = 0
+    def extra_stop_s(self):
+        self.asked += 1
+        return 0.01
+    async def stop(self):
+        while self.asked < 3:
+            await asyncio.sleep(0.01)
+        print("stopped", flush=True)
+run(lambda on_failure: Slow(), stop_timeout_s=0)
+"""
+    with started(program) as server:
+        read_line(server)
+        server.send_signal(signal.SIGTERM)
+        assert ended(server) == (0, "stopped\n", "")
+
+
 def test_a_second_signal_ends_it_at_once() -> None:
     with started(HANGING + "run(lambda on_failure: Hanging(), stop_timeout_s=1000)") as server:
         read_line(server)

@@ -184,11 +184,12 @@ def test_a_handover_to_a_replica_that_has_just_caught_up_is_a_clean_election(
     reason: str, min_isr: int
 ) -> None:
     cluster = Elections(3)
-    cluster.topic("t", [1, 2], min_isr=min_isr)
+    with_room = [2, 3][:min_isr] if reason == "full disk" else [2]
+    cluster.topic("t", [1, *with_room], min_isr=min_isr)
     cluster.stand([1])
     if reason == "full disk":
         cluster.fill_disk(1)
-        cluster.propose(1, 2)
+        cluster.propose(1, *with_room)
     else:
         cluster.move([2, 3])
         cluster.propose(1, 2, 3)

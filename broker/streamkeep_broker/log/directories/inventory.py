@@ -1,0 +1,44 @@
+"""Lists the logs in a log directory without opening or changing them. Blocking."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from streamkeep_broker.log.directories.identity import DirectoryRefusedError, read_identity
+from streamkeep_broker.log.directories.partition_name import parse_directory_name
+from streamkeep_broker.log.directories.position_file import read_position
+from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
+from streamkeep_broker.log.segment.files import LEADER_EPOCHS_NAME
+from streamkeep_common.inventory import Inventory, InventoryLog
+from streamkeep_common.seams import Disk
+
+
+def take_inventory(disk: Disk, path: Path) -> Inventory:
+    """Return the directory's owner and logs, without the logs that were deleted or set aside.
+
+    Raises DirectoryRefusedError if it is not a log directory of a cluster, or OSError.
+    """
+    identity = read_identity(disk, path)
+    if identity is None or not identity.cluster_id:
+        raise DirectoryRefusedError(f"{path} is not a log directory of a broker that has joined a cluster.")
+    logs = [
+        InventoryLog(parsed.topic, parsed.topic_id, parsed.partition, _leader_epoch(disk, path / name))
+        for name in sorted(disk.list_directory(path))
+        if (parsed := parse_directory_name(name)) is not None
+    ]
+    return Inventory(
+        path=str(path),
+        cluster_id=identity.cluster_id,
+        cluster_epoch=max(identity.cluster_epoch, read_position(disk, path).cluster_epoch),
+        broker_id=identity.broker_id,
+        directory_id=identity.directory_id,
+        logs=tuple(logs),
+    )
+
+
+def _leader_epoch(disk: Disk, log_path: Path) -> int:
+    """Return the log's latest leader epoch, or 0 if only a scan of the log would tell."""
+    try:
+        return LeaderEpochs.decode(disk.read_file(log_path / LEADER_EPOCHS_NAME)).latest
+    except (FileNotFoundError, BrokenEpochsError):
+        return 0

@@ -1,0 +1,185 @@
+"""`streamctl broker inventory` and `coordinator rebuild`, for a cluster that has lost all coordinators."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from streamctl.commands.server.coordinator_data import confirm_recovery
+from streamctl.errors import CommandError
+from streamctl.invocation import Invocation, dry_run_option, local_options, pass_invocation, yes_option
+from streamctl.reports.table import Table
+from streamctl.text import counted
+from streamctl.ui.output import emit, note
+
+if TYPE_CHECKING:
+    from streamkeep_common.inventory import Inventory
+    from streamkeep_coordinator.metadata.rebuild import Rebuilt
+
+MAX_FILE_BYTES = 256 << 20
+
+
+@click.command()
+@click.argument(
+    "directories",
+    metavar="LOG_DIR...",
+    nargs=-1,
+    required=True,
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+)
+@local_options
+@pass_invocation
+def inventory(invocation: Invocation, /, *, directories: tuple[Path, ...]) -> None:
+    """List the logs in a broker's log directories, for `coordinator rebuild`. Nothing is modified.
+
+    \b
+    streamctl broker inventory /var/lib/streamkeep -o json > broker-1.json
+    """
+    from streamkeep_common.inventory import to_json
+
+    found = [_of_directory(each) for each in directories]
+    columns = ("DIRECTORY", "CLUSTER", "EPOCH", "BROKER", "LOGS")
+    rows = [
+        (each.path, each.cluster_id, each.cluster_epoch, each.broker_id, len(each.logs)) for each in found
+    ]
+    emit(invocation, [to_json(each) for each in found], Table(columns, rows))
+
+
+@click.command()
+@click.argument(
+    "sources", metavar="SOURCE...", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path)
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(file_okay=False, path_type=Path),
+    required=True,
+    help="Empty data directory for the new coordinator.",
+)
+@click.option(
+    "--id", "coordinator_id", type=click.IntRange(1, 2**31 - 1), default=1, show_default=True, help="Its id."
+)
+@click.option("--address", required=True, metavar="HOST:PORT", help="Its address.")
+@dry_run_option
+@yes_option
+@local_options
+@pass_invocation
+def rebuild(
+    invocation: Invocation,
+    /,
+    *,
+    sources: tuple[Path, ...],
+    data_dir: Path,
+    coordinator_id: int,
+    address: str,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """Rebuild the topics from the brokers' log directories after all coordinators were lost.
+
+    Stop the brokers first. Each SOURCE is a log directory, or a file from `streamctl broker inventory -o
+    json`. Name every directory of every broker: the logs in any other are set aside when its broker starts.
+
+    Records, group offsets, queues and transactions are kept. Topic settings, users, ACLs, quotas and mirror
+    states are lost. Rebuilt topics keep all their records until you set their retention. If a coordinator's
+    directory survives, even an old one, `coordinator recover` keeps the settings that it knows.
+
+    \b
+    streamctl coordinator rebuild --data-dir /var/lib/coordinator --address c1:7101 broker-*.json
+    """
+    from streamkeep_coordinator.metadata import rebuild as rebuilding
+
+    _check_address(address)
+    rebuilt = rebuilding.rebuild([each for source in sources for each in _of_source(source)])
+    _show(invocation, rebuilt)
+    if dry_run:
+        note("Nothing was changed.")
+        return
+    confirm_recovery("Are these all the brokers, and are all coordinators permanently lost?", yes=yes)
+    _write(rebuilt, data_dir.absolute(), coordinator_id, address)
+    note(
+        f"Coordinator {coordinator_id} is the only one of cluster {rebuilt.cluster_id} in epoch "
+        f"{rebuilt.cluster_epoch}. Start it and the brokers, then set each topic's retention and cleanup "
+        "policy, and create the users and ACLs again."
+    )
+
+
+def _check_address(address: str) -> None:
+    from streamkeep_common.settings.types import MemberList
+
+    try:
+        members = MemberList().parse(f"1@{address}")
+    except ValueError:
+        members = ()
+    if len(members) != 1 or not address:
+        raise click.BadParameter(f"'{address}' is not HOST:PORT", param_hint="--address")
+
+
+def _of_directory(path: Path) -> Inventory:
+    from streamkeep_broker.log.directories.inventory import take_inventory
+    from streamkeep_common.seams.real.disk import RealDisk
+
+    return take_inventory(RealDisk(), path.absolute())
+
+
+def _of_source(path: Path) -> list[Inventory]:
+    from streamkeep_common.inventory import from_json
+
+    if path.is_dir():
+        return [_of_directory(path)]
+    with path.open("rb") as file:
+        text = file.read(MAX_FILE_BYTES)
+    try:
+        listed = json.loads(text)
+        if not isinstance(listed, list) or not listed:
+            raise ValueError("it lists no log directory")
+        return [from_json(each) for each in listed]
+    except (ValueError, RecursionError) as error:
+        raise CommandError(f"{path} is not from `streamctl broker inventory -o json`: {error}") from None
+
+
+def _show(invocation: Invocation, rebuilt: Rebuilt) -> None:
+    topics = [
+        {
+            "name": topic.name,
+            "partitions": topic.partitions,
+            "replicas": topic.replica_count,
+            "missing_partitions": topic.missing,
+        }
+        for topic in rebuilt.topics
+    ]
+    brokers = sorted(rebuilt.directories)
+    data = {"cluster_id": rebuilt.cluster_id, "cluster_epoch": rebuilt.cluster_epoch, "brokers": brokers}
+    rows = [(each.name, each.partitions, each.replica_count) for each in rebuilt.topics]
+    emit(invocation, data | {"topics": topics}, Table(("TOPIC", "PARTITIONS", "REPLICAS FOUND"), rows))
+    note(f"Found {counted(len(topics), 'topic')} on these brokers: {', '.join(map(str, brokers))}.")
+    for topic in rebuilt.topics:
+        if missing := topic.missing:
+            note(
+                f"No replica was found of {counted(len(missing), 'partition')} of {topic.name}, such as "
+                f"number {missing[0]}: is a broker missing? Such partitions start empty."
+            )
+    for name, reason in rebuilt.renamed.items():
+        note(f"One topic is now named {name}, because {reason}.")
+
+
+def _write(rebuilt: Rebuilt, path: Path, coordinator_id: int, address: str) -> None:
+    import random
+
+    from streamkeep_common.seams.real.clock import RealClock
+    from streamkeep_common.seams.real.disk import RealDisk
+    from streamkeep_coordinator.storage.rebuilt import write_rebuilt
+
+    write_rebuilt(
+        RealDisk(),
+        path,
+        random.SystemRandom(),
+        rebuilt.records(),
+        cluster_id=rebuilt.cluster_id,
+        cluster_epoch=rebuilt.cluster_epoch,
+        coordinator_id=coordinator_id,
+        address=address,
+        now_ms=RealClock().now_ms(),
+    )

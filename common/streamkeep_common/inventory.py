@@ -1,0 +1,85 @@
+"""A list of the logs in a broker's log directory, from which lost metadata can be rebuilt.
+
+It travels from the broker's machine to the coordinator's as JSON.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from streamkeep_common.limits import ID_BYTES, MAX_PARTITIONS_PER_TOPIC
+
+_MAX_INT32 = 2**31 - 1
+_MAX_EPOCH = 2**30
+_NAME = re.compile(r"[a-zA-Z0-9._-]{1,190}~?")
+
+
+class InventoryLog(NamedTuple):
+    """One log. `topic` ends with "~" if the directory's name holds only the start of the topic's name."""
+
+    topic: str
+    topic_id: bytes
+    partition: int
+    leader_epoch: int
+
+
+class Inventory(NamedTuple):
+    """The owner and the logs of one log directory."""
+
+    path: str
+    cluster_id: str
+    cluster_epoch: int
+    broker_id: int
+    directory_id: bytes
+    logs: tuple[InventoryLog, ...]
+
+
+def to_json(inventory: Inventory) -> dict[str, Any]:
+    logs = [each._asdict() | {"topic_id": each.topic_id.hex()} for each in inventory.logs]
+    return inventory._asdict() | {"directory_id": inventory.directory_id.hex(), "logs": logs}
+
+
+def from_json(data: Mapping[str, Any]) -> Inventory:
+    """Parse the result of `to_json`. Raises ValueError."""
+    try:
+        return Inventory(
+            path=str(data["path"]),
+            cluster_id=_name(data["cluster_id"]),
+            cluster_epoch=_number(data["cluster_epoch"], 0, _MAX_EPOCH),
+            broker_id=_number(data["broker_id"], 1, _MAX_INT32),
+            directory_id=_id(data["directory_id"]),
+            logs=tuple(map(_log, data["logs"])),
+        )
+    except KeyError as error:
+        raise ValueError(f"the field {error} is missing") from None
+    except TypeError as error:
+        raise ValueError(f"a value has the wrong type: {error}") from None
+
+
+def _log(data: Mapping[str, Any]) -> InventoryLog:
+    return InventoryLog(
+        topic=_name(data["topic"]),
+        topic_id=_id(data["topic_id"]),
+        partition=_number(data["partition"], 0, MAX_PARTITIONS_PER_TOPIC - 1),
+        leader_epoch=_number(data["leader_epoch"], 0, _MAX_EPOCH),
+    )
+
+
+def _name(value: str) -> str:
+    if not _NAME.fullmatch(value):
+        raise ValueError(f"{value[:300]!r} is not a valid name")
+    return value
+
+
+def _number(value: object, least: int, most: int) -> int:
+    if type(value) is not int or not least <= value <= most:
+        raise ValueError(f"{str(value)[:100]!r} is not a number from {least} to {most}")
+    return value
+
+
+def _id(value: str) -> bytes:
+    if len(value) != 2 * ID_BYTES or len(found := bytes.fromhex(value)) != ID_BYTES:
+        raise ValueError(f"{value[:100]!r} is not an id of {ID_BYTES} bytes in hexadecimal")
+    return found

@@ -1,0 +1,182 @@
+"""Derives brokers and topics from the inventories of log directories, after all coordinators were lost.
+
+The directories tell which broker has which partition, and nothing else. Every partition therefore starts
+without a leader, so that its replicas compare their logs, and every topic keeps all its records until an
+operator has configured it again.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError
+from streamkeep_common.image import INTERNAL_TOPIC_LEVELS, MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL
+from streamkeep_common.image.apply import LOST_EPOCHS
+from streamkeep_common.inventory import Inventory
+from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
+from streamkeep_common.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC, TRANSACTIONS_PARTITIONS
+from streamkeep_coordinator.metadata.internal_topics import INTERNAL_SETTINGS
+from streamkeep_proto.v1.metadata_pb2 import (
+    BrokerRecord,
+    MetadataRecord,
+    PartitionRecord,
+    SettingRecord,
+    TopicRecord,
+)
+
+KEEP_EVERYTHING = {"retention_ms": "-1", "retention_bytes": "-1"}
+MAX_CLUSTER_EPOCH = 60
+"""The highest cluster epoch that is certain to have producer ids left."""
+
+
+@dataclass(slots=True)
+class FoundTopic:
+    """A topic, with the log directory of each replica that was found, by partition and broker id."""
+
+    topic_id: bytes
+    name: str
+    replicas: dict[int, dict[int, bytes]] = field(default_factory=dict)
+    leader_epoch: int = 0
+
+    @property
+    def is_internal(self) -> bool:
+        return self.name in INTERNAL_TOPIC_LEVELS
+
+    @property
+    def partitions(self) -> int:
+        """The partition count. It is too low if no replica of the topic's last partition was found."""
+        fixed = OFFSETS_PARTITIONS if self.name == OFFSETS_TOPIC else TRANSACTIONS_PARTITIONS
+        return max(max(self.replicas) + 1, fixed if self.is_internal else 0)
+
+    @property
+    def replica_count(self) -> int:
+        return sum(map(len, self.replicas.values()))
+
+    @property
+    def missing(self) -> list[int]:
+        """The partitions of which no replica was found. They start empty."""
+        return [each for each in range(self.partitions) if each not in self.replicas]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rebuilt:
+    """A cluster as its log directories describe it, in a new cluster epoch.
+
+    `renamed` maps the new name of each topic that could not keep its own to the reason.
+    """
+
+    cluster_id: str
+    cluster_epoch: int
+    directories: dict[int, list[bytes]]
+    topics: list[FoundTopic]
+    renamed: dict[str, str]
+
+    def records(self) -> Iterator[MetadataRecord]:
+        """Yield the records of the brokers, which start fenced and without an address, and of the topics."""
+        for broker_id, directory_ids in sorted(self.directories.items()):
+            broker = BrokerRecord(
+                broker_id=broker_id,
+                broker_epoch=1,
+                directory_ids=directory_ids,
+                min_feature_level=MIN_FEATURE_LEVEL,
+                max_feature_level=MAX_FEATURE_LEVEL,
+            )
+            yield MetadataRecord(broker=broker)
+        raised_before = (self.cluster_epoch - 2) * LOST_EPOCHS  # by earlier recoveries
+        for topic in self.topics:
+            yield from _topic_records(topic, max(topic.leader_epoch, raised_before) + LOST_EPOCHS)
+
+
+def rebuild(inventories: Sequence[Inventory]) -> Rebuilt:
+    """Raises ClusterMismatchError or InvalidRequestError if the directories do not make up one cluster."""
+    _check(inventories)
+    directories: defaultdict[int, list[bytes]] = defaultdict(list)
+    for inventory in inventories:
+        directories[inventory.broker_id].append(inventory.directory_id)
+    topics = _find_topics(inventories)
+    renamed = _name_uniquely(topics)
+    return Rebuilt(
+        cluster_id=inventories[0].cluster_id,
+        cluster_epoch=max(1, *(each.cluster_epoch for each in inventories)) + 1,
+        directories=dict(directories),
+        topics=sorted(topics, key=lambda topic: topic.name),
+        renamed=renamed,
+    )
+
+
+def _check(inventories: Sequence[Inventory]) -> None:
+    if not inventories:
+        raise InvalidRequestError("no log directory was given", advice="Name those of all brokers.")
+    seen: dict[bytes, Inventory] = {}
+    for each in inventories:
+        where = f"{each.path} of broker {each.broker_id}"
+        if each.cluster_id != inventories[0].cluster_id:
+            raise ClusterMismatchError(
+                f"{where} belongs to cluster {each.cluster_id}, not to {inventories[0].cluster_id}",
+                advice="Name only the log directories of one cluster.",
+            )
+        if each.directory_id in seen:
+            raise InvalidRequestError(
+                f"{where} and {seen[each.directory_id].path} are the same log directory, or copies of one",
+                advice="Name each directory once.",
+            )
+        seen[each.directory_id] = each
+        if each.cluster_epoch >= MAX_CLUSTER_EPOCH:
+            raise InvalidRequestError(
+                f"{where} is at cluster epoch {each.cluster_epoch}",
+                advice="The cluster has no producer ids left for another recovery.",
+            )
+
+
+def _find_topics(inventories: Sequence[Inventory]) -> list[FoundTopic]:
+    topics: dict[bytes, FoundTopic] = {}
+    logs = [(log, inventory) for inventory in inventories for log in inventory.logs]
+    # Of two logs of one partition on one broker, that of the later epoch comes last and wins.
+    for log, inventory in sorted(logs, key=lambda each: each[0].leader_epoch):
+        topic = topics.setdefault(log.topic_id, FoundTopic(log.topic_id, log.topic))
+        topic.replicas.setdefault(log.partition, {})[inventory.broker_id] = inventory.directory_id
+        topic.leader_epoch = log.leader_epoch
+    return list(topics.values())
+
+
+def _name_uniquely(topics: list[FoundTopic]) -> dict[str, str]:
+    """Append its id to the name of each topic that cannot keep the name, and return the reasons."""
+    renamed: dict[str, str] = {}
+    taken: set[str] = set()
+    # An id ends with the index of its topic's creation.
+    for topic in sorted(topics, key=lambda each: each.topic_id[TOPIC_ID_PREFIX_BYTES:], reverse=True):
+        name = topic.name
+        if name.endswith("~") or name in taken:
+            topic.name = f"{name.removesuffix('~')}-{topic.topic_id.hex()}"
+            renamed[topic.name] = (
+                "the directories hold only the start of its name"
+                if name.endswith("~")
+                else f"another topic named {name} seems to have been created later"
+            )
+        taken.add(topic.name)
+    return renamed
+
+
+def _topic_records(topic: FoundTopic, epoch: int) -> Iterator[MetadataRecord]:
+    topic_id = topic.topic_id
+    yield MetadataRecord(topic=TopicRecord(topic_id=topic_id, name=topic.name, internal=topic.is_internal))
+    for name, value in (INTERNAL_SETTINGS if topic.is_internal else KEEP_EVERYTHING).items():
+        yield MetadataRecord(setting=SettingRecord(topic_id=topic_id, name=name, value=value))
+    widest = max(topic.replicas.values(), key=len)
+    for number in range(topic.partitions):
+        found = topic.replicas.get(number, widest)
+        brokers = sorted(found)
+        first = number % len(brokers)  # spreads the preferred leaders
+        replicas = brokers[first:] + brokers[:first]
+        partition = PartitionRecord(
+            topic_id=topic_id,
+            partition=number,
+            replicas=replicas,
+            directory_ids=[found[each] for each in replicas],
+            leader_epoch=epoch,
+            partition_epoch=epoch,
+            last_members=replicas,
+        )
+        yield MetadataRecord(partition=partition)

@@ -1,0 +1,63 @@
+"""What is rebuilt from log directories that are incomplete, ambiguous or do not belong together."""
+
+import pytest
+
+from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError
+from streamkeep_common.image import ClusterImage, apply
+from streamkeep_common.inventory import Inventory, InventoryLog, from_json, to_json
+from streamkeep_common.topics import check_topic_name
+from streamkeep_coordinator.metadata.rebuild import rebuild
+
+
+def log(topic, partition=0, *, created=1, leader_epoch=1):
+    return InventoryLog(topic, bytes(8) + created.to_bytes(8), partition, leader_epoch)
+
+
+def directory(broker_id, *logs, cluster_id="c"):
+    return Inventory(f"/data-{broker_id}", cluster_id, 1, broker_id, bytes([broker_id]) * 16, logs)
+
+
+def image_of(*inventories):
+    return apply(ClusterImage(), rebuild(inventories).records(), 1)[0]
+
+
+def test_a_rebuilt_topic_keeps_everything_and_waits_for_its_replicas_in_a_later_epoch():
+    topic = image_of(directory(1, log("t", leader_epoch=70_000)), directory(2, log("t"))).topic("t")
+    (partition,) = topic.partitions
+    assert topic.settings == {"retention_ms": "-1", "retention_bytes": "-1"}
+    assert (partition.leader, partition.last_members) == (0, (1, 2)) and partition.leader_epoch > 70_000
+
+
+def test_a_partition_without_any_replica_is_reported():
+    found = [directory(1, log("t", 0), log("t", 2))]
+    assert rebuild(found).topics[0].missing == [1]
+    assert len(image_of(*found).topic("t").partitions) == 3
+
+
+def test_a_topic_that_cannot_keep_its_name_gets_another_and_is_not_dropped():
+    found = [
+        directory(1, log("t", created=5), log("x" * 190 + "~", created=6)),
+        directory(2, log("t", created=9)),
+    ]
+    image, renamed = image_of(*found), rebuild(found).renamed
+    assert image.topic("t").partitions[0].replicas == (2,)
+    assert len(renamed) == 2 and len(image.topics) == 3
+    for name in renamed:
+        check_topic_name(image.topic(name).name)
+
+
+def test_directories_of_two_clusters_and_copies_of_one_directory_are_refused():
+    with pytest.raises(ClusterMismatchError):
+        rebuild([directory(1), directory(2, cluster_id="other")])
+    with pytest.raises(InvalidRequestError, match="same log directory"):
+        rebuild([directory(1), directory(1)])
+
+
+@pytest.mark.parametrize(
+    "change", [{"broker_id": 0}, {"broker_id": "1"}, {"directory_id": "00"}, {"logs": [{}]}, {"logs": 5}]
+)
+def test_an_inventory_survives_json_and_a_wrong_one_is_refused(change):
+    inventory = directory(1, log("t"))
+    assert from_json(to_json(inventory)) == inventory
+    with pytest.raises(ValueError, match=r"is not|missing|wrong type"):
+        from_json(to_json(inventory) | change)
