@@ -76,8 +76,8 @@ bench: bench-$(or $(ONLY),kafka) ## Run a benchmark (ONLY); by default, records 
 trial: $(NAME) ## Run a long trial (NAME)
 	@test -n "$(NAME)" || { echo 'usage: make trial NAME=...; `make help` lists the names'; exit 2; }
 
-# WORLD is quorum, replication, groups, classic, transactions, kafka-transactions, programs, queues, queue-programs
-# or mirroring. Without it, the worlds share the seeds.
+# WORLD is quorum, replication, groups, classic, transactions, kafka-transactions, programs, queues, queue-programs,
+# mirroring, restores or full-disks. Without it, the worlds share the seeds.
 sim: setup ## Simulate clusters under faults (WORLD, SEEDS, FROM), or replay one SEED
 	@$(BIN)/python -m tests.sim $(if $(WORLD),--world $(WORLD)) $(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),200) --from $(or $(FROM),0))
 

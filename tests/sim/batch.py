@@ -15,6 +15,7 @@ from tests.sim.programs import story as programs_story
 from tests.sim.queues import story as queues_story
 from tests.sim.quorum import report as quorum_report
 from tests.sim.quorum import story as quorum_story
+from tests.sim.recovery import full_disks, restores
 from tests.sim.replication import report as replication_report
 from tests.sim.replication import story as replication_story
 from tests.sim.seed_run import Result, SeedFailedError
@@ -31,6 +32,7 @@ class SimulatedWorld:
 
 WORLDS = {
     "classic": SimulatedWorld(classic_story.run_seed, classic_story.REQUIRED),
+    "full-disks": SimulatedWorld(full_disks.run_seed, full_disks.REQUIRED),
     "groups": SimulatedWorld(groups_story.run_seed, groups_report.REQUIRED),
     "kafka-transactions": SimulatedWorld(
         kafka_transactions_story.run_seed, kafka_transactions_story.REQUIRED
@@ -41,6 +43,7 @@ WORLDS = {
     "queues": SimulatedWorld(queues_story.run_seed, queues_story.REQUIRED),
     "quorum": SimulatedWorld(quorum_story.run_seed, quorum_report.REQUIRED),
     "replication": SimulatedWorld(replication_story.run_seed, replication_report.REQUIRED),
+    "restores": SimulatedWorld(restores.run_seed, restores.REQUIRED),
     "transactions": SimulatedWorld(transactions_story.run_seed, transactions_story.REQUIRED),
 }
 

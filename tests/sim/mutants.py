@@ -41,6 +41,7 @@ from tests.sim.mutant import Mutant, StumbledError, look_with
 from tests.sim.programs import mutants as programs_mutants
 from tests.sim.queues import mutants as queues_mutants
 from tests.sim.quorum.story import run_seed
+from tests.sim.recovery import mutants as recovery_mutants
 from tests.sim.replication import mutants as replication_mutants
 from tests.sim.transactions import mutants as transactions_mutants
 
@@ -188,6 +189,7 @@ MUTANTS = (
     *mirroring_mutants.MUTANTS,
     *programs_mutants.MUTANTS,
     *queues_mutants.MUTANTS,
+    *recovery_mutants.MUTANTS,
 )
 
 
