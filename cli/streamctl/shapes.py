@@ -279,7 +279,7 @@ _LINK_TOPIC: Shape = {
     "detail": "text?",
     "lag_s": "number?",
     "lag_records": "number?",
-    **dict.fromkeys(("partitions", "holes", "lost_offsets", "cuts"), "number"),
+    **dict.fromkeys(("partitions", "holes", "lost_offsets", "skipped_offsets", "cuts"), "number"),
     "stopped": [{"partition": "number", "error": "text"}],
     "unmapped_settings": ["text"],
 }
@@ -290,7 +290,9 @@ _REGION_CHANGE: Shape = {
     "partitions": [
         {
             "topic": "text",
-            **dict.fromkeys(("partition", "end_offset", "kept_offset", "saved_records"), "number"),
+            **dict.fromkeys(
+                ("partition", "end_offset", "kept_offset", "saved_records", "expired_offsets"), "number"
+            ),
         }
     ],
     "point_time_ms": "number?",
@@ -313,6 +315,8 @@ _MIRROR_SHAPES: Mapping[str, Shape] = {
         "errors": ["text"],
         "active_groups": ["text"],
     },
+    **{f"mirror {verb}": {"name": "text", "topics": ["text"]} for verb in ("pause", "resume")},
+    "mirror skip": {"name": "text", "topic": "text", "partition": "number", "offset": "number"},
     "mirror delete": {"name": "text", "deleted_topics": ["text"]},
 }
 

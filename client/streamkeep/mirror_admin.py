@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from streamkeep.admin.admin import Admin as ClusterAdmin
 from streamkeep.client import Client
+from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 
 if TYPE_CHECKING:
@@ -57,6 +58,30 @@ class Admin(ClusterAdmin):
         return await delete_link(
             self, self._client, link, delete_topics=delete_topics, validate_only=validate_only
         )
+
+    async def pause_mirror(self, link: str, topics: Collection[str]) -> list[str]:
+        """Stop copying these topics of a mirror link, and return those that were not paused yet.
+
+        Their lag grows, but they no longer hold up the link's other topics. The pause outlasts restarts.
+        """
+        from streamkeep.mirror.administration import pause_topics
+
+        return await pause_topics(self._client, link, topics, is_paused=True)
+
+    async def resume_mirror(self, link: str, topics: Collection[str]) -> list[str]:
+        """Copy these topics of a mirror link again, and return those that were paused."""
+        from streamkeep.mirror.administration import pause_topics
+
+        return await pause_topics(self._client, link, topics, is_paused=False)
+
+    async def skip_mirror_record(self, link: str, topic: str, partition: int, offset: int) -> None:
+        """Let a mirror link leave out a Kafka record that it cannot copy. The mirror never gets that record.
+
+        Raises InvalidRequestError unless the link's status says that the partition has stopped at `offset`.
+        """
+        from streamkeep.mirror.administration import skip_record
+
+        await skip_record(self._client, link, TopicPartition(topic, partition), offset)
 
     async def switchover(
         self,
@@ -116,9 +141,9 @@ class Admin(ClusterAdmin):
 
         Transactions and group offsets are rolled back to the latest restore point, a set of offsets that
         splits no transaction. The committed records that this removes are saved in `<topic>.diverged`.
-        `keep_all` removes nothing, and may leave transactions incomplete. New records begin `skip` offsets
-        after the kept ones. Raises MirrorOperationError if the link is unknown, or if it has no restore point
-        and `keep_all` is false.
+        `keep_all` removes nothing, and may leave transactions incomplete. New records begin at least `skip`
+        offsets after the kept ones, and above all that are known to have been used. Raises
+        MirrorOperationError if the link is unknown, or if it has no restore point and `keep_all` is false.
         """
         from streamkeep.mirror.operations.failover import failover
 
@@ -137,6 +162,7 @@ class Admin(ClusterAdmin):
         link: LinkConfig,
         *,
         topics: Collection[str] = (),
+        keep_source: bool = False,
         dry_run: bool = False,
         progress: Callable[[str], None] = _logger.info,
     ) -> Report:
@@ -145,12 +171,21 @@ class Admin(ClusterAdmin):
 
         Committed records that exist only on the original cluster are moved to its topic `<topic>.diverged`.
         Raises MirrorOperationError if this cluster's topics did not fail over from that cluster.
+
+        `keep_source` undoes the failover instead: this cluster becomes the mirror again, and the records that
+        only it has are moved to its `<topic>.diverged`.
         """
         from streamkeep.mirror.operations.failback import failback
 
         async with self._source_of(link) as source:
             return await failback(
-                link, source, self._client, topics=topics, dry_run=dry_run, progress=progress
+                link,
+                source,
+                self._client,
+                topics=topics,
+                keep_source=keep_source,
+                dry_run=dry_run,
+                progress=progress,
             )
 
     async def drill(

@@ -55,6 +55,7 @@ class Offset(NamedTuple):
     metadata: str
     commit_time_ms: int
     is_epoch_zero: bool = False
+    mirror_period: int = 0
 
 
 class Member:
@@ -389,5 +390,10 @@ def _set_offset(group: Group, key: OffsetKey, record: OffsetRecord | None) -> No
         group.offsets.pop(partition, None)
     else:
         group.offsets[partition] = Offset(
-            record.offset, record.leader_epoch, record.metadata, record.commit_time_ms, record.is_epoch_zero
+            record.offset,
+            record.leader_epoch,
+            record.metadata,
+            record.commit_time_ms,
+            record.is_epoch_zero,
+            record.mirror_period,
         )

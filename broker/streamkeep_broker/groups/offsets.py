@@ -34,8 +34,9 @@ from streamkeep_common.errors import (
     to_proto,
 )
 from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
+from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.limits import MAX_OFFSET_METADATA_BYTES
-from streamkeep_common.mirroring import check_mirror_version
+from streamkeep_common.mirroring import MIRROR_STATES, check_mirror_version
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord
 from streamkeep_proto.v1.groups_pb2 import CommitFailure, PartitionOffset, TopicOffsets, TopicPartitions
 
@@ -90,20 +91,45 @@ def commit(
                     CommitFailure(topic_id=topic.topic_id, partition=item.partition, error=to_proto(error))
                 )
                 continue
-            record = None if deletes else offset_record(item, now_ms)
-            changes.append(offset_change(group.name, *partition, record))
+            record = None if deletes else offset_record(item, now_ms, mirror_period(image, topic.topic_id))
+            changes += _changes(group, partition, record, is_copied=bool(topic.mirror_version))
     return Commit(changes, failures)
 
 
-def offset_record(item: PartitionOffset, now_ms: int) -> OffsetRecord:
-    """Return the stored form of a committed offset."""
+def offset_record(item: PartitionOffset, now_ms: int, period: int = 0) -> OffsetRecord:
+    """Return the stored form of a committed offset. `period` is the topic's `mirror_period`."""
     return OffsetRecord(
         offset=item.offset,
         leader_epoch=item.leader_epoch,
         metadata=item.metadata,
         commit_time_ms=now_ms,
         is_epoch_zero=item.is_epoch_zero,
+        mirror_period=period,
     )
+
+
+def mirror_period(image: ClusterImage, topic_id: bytes) -> int:
+    """Return a number that identifies the time since a topic became a mirror, or 0 if it is not one."""
+    topic = image.topics.get(topic_id)
+    if topic is None or topic.mirror is None or image.feature_level < RECOVERY_FEATURE_LEVEL:
+        return 0
+    return topic.mirror.generation + 1 if topic.mirror.state in MIRROR_STATES else 0
+
+
+def _changes(
+    group: Group, partition: Partition, record: OffsetRecord | None, *, is_copied: bool
+) -> list[Change]:
+    """Return the change that stores an offset. `is_copied` means that a mirror link commits it.
+
+    A group that has committed in a mirror itself may have moved here, so a link can only advance it.
+    """
+    if is_copied and record is not None and record.mirror_period:
+        current = group.offsets.get(partition)
+        if current is None or current.mirror_period != record.mirror_period:
+            record.mirror_period = 0
+        elif record.offset <= current.offset:
+            return []
+    return [offset_change(group.name, *partition, record)]
 
 
 def check_stable(unstable: Mapping[Partition, str], partitions: Iterable[Partition] | None = None) -> None:

@@ -16,7 +16,7 @@ from copy import copy
 from typing import NamedTuple
 
 from streamkeep_broker.groups.group import Group, Member, Partition, has_pending, pending_partitions
-from streamkeep_broker.groups.offsets import Commit, check_committer, commit, offset_record
+from streamkeep_broker.groups.offsets import Commit, check_committer, commit, mirror_period, offset_record
 from streamkeep_broker.groups.records import Change, offset_change, producer_change
 from streamkeep_common.errors import (
     ConcurrentTransactionsError,
@@ -142,7 +142,7 @@ def _check_size(size_bytes: int) -> None:
         )
 
 
-def resolve(group: Group, marker: WriteMarkersRequest, *, now_ms: int) -> list[Change]:
+def resolve(group: Group, marker: WriteMarkersRequest, *, image: ClusterImage, now_ms: int) -> list[Change]:
     """Return the changes that commit or discard a transaction's pending offsets, according to its marker.
 
     The change to the producer's record comes last. If a crash keeps only the earlier changes, the offsets are
@@ -152,7 +152,12 @@ def resolve(group: Group, marker: WriteMarkersRequest, *, now_ms: int) -> list[C
     if marker.marker_epoch <= known.producer_epoch:
         return []
     offsets = [
-        offset_change(group.name, topic.topic_id, item.partition, offset_record(item, now_ms))
+        offset_change(
+            group.name,
+            topic.topic_id,
+            item.partition,
+            offset_record(item, now_ms, mirror_period(image, topic.topic_id)),
+        )
         for topic in (known.pending if is_committing(known, marker) else ())
         for item in topic.partitions
     ]

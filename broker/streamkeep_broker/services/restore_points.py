@@ -117,6 +117,7 @@ class RestorePointsService:
                 f"restore points need feature level {MIRROR_FEATURE_LEVEL}, but the cluster is at {level}"
             )
         _group_matcher(request.groups)
+        _group_matcher(request.exclude_groups)
         for hold_ms in HOLDS_MS[:-1]:
             with suppress(RestorePointUnavailableError):
                 return TakeRestorePointResponse(point=await self._attempt(request, hold_ms))
@@ -161,12 +162,12 @@ class RestorePointsService:
         Only the groups and topics that `request` selects are included.
         """
         matcher, topic_ids = _group_matcher(request.groups), set(request.topic_ids)
-        shards = self._groups.all_shards()
+        excluded, shards = _group_matcher(request.exclude_groups), self._groups.all_shards()
         points = (
             self._group_point(shard, group, topic_ids)
             for shard in shards.values()
             for group in shard.store.groups
-            if matcher.match(group.name)
+            if matcher.match(group.name) and not excluded.match(group.name)
         )
         response = ReadGroupPositionsResponse(
             groups=[each for each in points if each.topics], partitions=shards

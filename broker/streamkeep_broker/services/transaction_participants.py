@@ -86,7 +86,9 @@ class ParticipantsService:
                 shard.queues.resolve(participant, marker)
                 store = shard.store
                 group = store.existing_or_empty(participant)
-                store.write(pending_offsets.resolve(group, marker, now_ms=now_ms))
+                store.write(
+                    pending_offsets.resolve(group, marker, image=self._groups.topics.image, now_ms=now_ms)
+                )
                 await store.wait_until_stored()
             else:
                 partition = self._partitions.find(*participant)

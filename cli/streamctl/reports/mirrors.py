@@ -8,7 +8,7 @@ from typing import Any
 from streamctl.reports.table import Alarming, Cell, Table
 from streamkeep.mirror.status import MirrorStatus, MirrorTopicStatus
 
-_CALM_STATES = ("running", "copying", "promoted", "promoting", "creating")
+_CALM_STATES = ("running", "copying", "promoted", "creating")
 
 
 def summary_fields(link: MirrorStatus) -> dict[str, Any]:
@@ -74,11 +74,13 @@ def findings(link: MirrorStatus) -> list[str]:
     found = list(link.errors)
     for topic in link.topics:
         name = topic.topic
-        if topic.detail and not topic.stopped:
+        if topic.detail and topic.state != "stopped":
             found.append(f"{name}: {topic.detail}")
         found += [f"{name}-{number}: {error}" for number, error in topic.stopped.items()]
         if topic.holes:
             found.append(f"{name}: the source deleted {topic.lost_offsets:,} offsets before they were copied")
+        if topic.skipped_offsets:
+            found.append(f"{name}: {topic.skipped_offsets:,} offsets were left out by `start` or by a skip")
         if topic.unmapped_settings:
             found.append(f"{name}: settings not copied: {', '.join(topic.unmapped_settings)}")
     return found + [
@@ -96,6 +98,7 @@ def _topic_fields(topic: MirrorTopicStatus) -> dict[str, Any]:
         "lag_records": topic.lag_records,
         "holes": topic.holes,
         "lost_offsets": topic.lost_offsets,
+        "skipped_offsets": topic.skipped_offsets,
         "cuts": topic.cuts,
         "stopped": [{"partition": number, "error": error} for number, error in topic.stopped.items()],
         "unmapped_settings": list(topic.unmapped_settings),

@@ -138,6 +138,9 @@ class Admin(Handle):
 
     list_mirrors = _blocking(AsyncioAdmin.list_mirrors)
     describe_mirror = _blocking(AsyncioAdmin.describe_mirror)
+    pause_mirror = _blocking(AsyncioAdmin.pause_mirror)
+    resume_mirror = _blocking(AsyncioAdmin.resume_mirror)
+    skip_mirror_record = _blocking(AsyncioAdmin.skip_mirror_record)
     delete_mirror = _blocking(AsyncioAdmin.delete_mirror)
     switchover = _blocking(AsyncioAdmin.switchover)
     cancel_switchover = _blocking(AsyncioAdmin.cancel_switchover)

@@ -1,15 +1,18 @@
-"""Lists, describes and deletes the mirror links of a destination cluster, for `Admin`."""
+"""Lists, describes, pauses and deletes the mirror links of a destination cluster, for `Admin`."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import topics_of_link
-from streamkeep.mirror.config import STATE_PREFIX, check_link_name, is_link_name
-from streamkeep.mirror.state import read_state, state_name
+from streamkeep.mirror.checkpoints import has_stopped_at
+from streamkeep.mirror.config import KAFKA_SCHEME, STATE_PREFIX, check_link_name, is_link_name
+from streamkeep.mirror.state import CONTROL, LinkState, read_checkpoints, read_state, state_name, store
 from streamkeep.mirror.status import MirrorStatus, link_status
+from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
     GroupNotEmptyError,
     InvalidRequestError,
@@ -20,6 +23,8 @@ from streamkeep_common.errors import (
     raise_if_error,
 )
 from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
 
 
 async def list_links(admin: Admin, client: Client) -> list[MirrorStatus]:
@@ -80,6 +85,53 @@ async def delete_link(
             raise group
         await admin.delete_topic(state_name(name))  # Last, so that an interrupted deletion can be repeated.
     return [each.name for each in mirrors]
+
+
+async def pause_topics(client: Client, name: str, topics: Collection[str], *, is_paused: bool) -> list[str]:
+    """Pause or resume the copying of some of a link's topics, and return those for which that is a change."""
+    state, changed = await _state_of(client, name), {}
+    for mirror in await _mirrors(client, name, topics):
+        if (control := state.control_of(mirror)).is_paused != is_paused:
+            control.is_paused, changed[CONTROL + mirror.name] = is_paused, control
+    if changed:
+        await store(client, name, changed)
+    return [each.removeprefix(CONTROL) for each in changed]
+
+
+async def skip_record(client: Client, name: str, partition: TopicPartition, offset: int) -> None:
+    """Tell a link to leave out the Kafka record at which the copying of a partition has stopped."""
+    state = await _state_of(client, name)
+    (mirror,) = await _mirrors(client, name, [partition.topic])
+    if not state.status.source.startswith(KAFKA_SCHEME):
+        raise InvalidRequestError(
+            f"link {name} does not copy from Kafka, and skipping a record of a Streamkeep source could split "
+            "a transaction",
+            advice="Pause the topic instead, so that it no longer holds up the link's other topics.",
+        )
+    checkpoints = await read_checkpoints(client, name, state, [mirror])
+    if partition not in checkpoints or not has_stopped_at(checkpoints[partition], offset):
+        raise InvalidRequestError(
+            f"the copying of {partition} has not stopped at offset {offset}",
+            advice=f"`streamctl mirror status {name}` names the record at which a partition has stopped.",
+        )
+    control = state.control_of(mirror)
+    control.skips[partition.partition] = offset
+    await store(client, name, {CONTROL + mirror.name: control})
+
+
+async def _state_of(client: Client, name: str) -> LinkState:
+    await describe_link(Admin(client), client, name)
+    return await read_state(client, name, wait=False)
+
+
+async def _mirrors(client: Client, name: str, topics: Collection[str]) -> list[TopicInfo]:
+    if isinstance(topics, str) or not topics:
+        raise ValueError(f"expected a list of at least one topic, not {topics!r:.120}")
+    found = await topics_of_link(client, name)
+    for topic in topics:
+        if topic not in found or found[topic].mirror.state != TOPIC_MIRROR:
+            raise InvalidRequestError(f"topic {topic} is not a mirror of link {name}")
+    return [found[each] for each in sorted(set(topics))]
 
 
 async def _count_processes(admin: Admin, name: str) -> int:

@@ -122,6 +122,19 @@ def before_append(
     return changed
 
 
+def has_stopped_at(checkpoint: MirrorCheckpoint, offset: int) -> bool:
+    """Return whether copying has stopped because the record at `offset` cannot be copied."""
+    return f"the record at offset {offset} cannot be copied" in checkpoint.error
+
+
+def with_skip(checkpoint: MirrorCheckpoint, end_offset: int, next_offset: int) -> MirrorCheckpoint:
+    """Return the checkpoint to save before leaving out the offsets from `end_offset` up to `next_offset`."""
+    gap = SourceEpoch(epoch=UNKNOWN_EPOCH, start_offset=end_offset)
+    changed = with_error(with_epochs(checkpoint, [*checkpoint.epochs, gap]), "")
+    changed.skipped_offsets += next_offset - end_offset
+    return changed
+
+
 def may_have_missed_tombstones(
     checkpoint: MirrorCheckpoint, now: CopyStart, retention_ms: int, *, lag_ms: int | None
 ) -> bool:

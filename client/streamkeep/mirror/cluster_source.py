@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import Catalog
-from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.config import MAX_PATTERNS, STATE_PREFIX, LinkConfig
 from streamkeep.mirror.fetching import FrameFetcher
 from streamkeep.mirror.source import Reader, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.routing import Asked, ask_leaders
@@ -18,8 +18,10 @@ from streamkeep_common.errors import (
     raise_if_error,
 )
 from streamkeep_common.image.access import Acl
+from streamkeep_common.limits import KIB
 from streamkeep_common.methods import LIST_OFFSETS, TAKE_RESTORE_POINT
 from streamkeep_proto.v1.broker_pb2 import (
+    BY_TIMESTAMP,
     COMPACTED_END,
     EARLIEST,
     EPOCH_END,
@@ -34,12 +36,20 @@ from streamkeep_proto.v1.restore_points_pb2 import RestorePoint, TakeRestorePoin
 
 POINT_TIMEOUT_S = 10.0
 LOOKUP_TIMEOUT_S = 5.0
+QUEUE_STATE_BYTES = 16 * KIB
+"""The largest state of a work queue that a running link copies whole. It is stored every second."""
 
 
 class ClusterSource:
-    """Implements `Source` with a client of a Streamkeep cluster. Closing it leaves the client open."""
+    """Implements `Source` with a client of a Streamkeep cluster. Closing it leaves the client open.
 
-    def __init__(self, client: Client, config: LinkConfig) -> None:
+    A restore point has the whole state of each work queue that needs at most `queue_state_bytes`.
+    """
+
+    def __init__(
+        self, client: Client, config: LinkConfig, *, queue_state_bytes: int = QUEUE_STATE_BYTES
+    ) -> None:
+        self._queue_state_bytes = queue_state_bytes
         self._client = client
         self._admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
         self._config = config
@@ -49,11 +59,14 @@ class ClusterSource:
 
     async def describe(self) -> SourceCluster:
         cluster_id, topics = await self._catalog.read()
-        return SourceCluster(cluster_id, {name: _source_topic(each) for name, each in topics.items()})
+        return SourceCluster(cluster_id, {name: source_topic(each) for name, each in topics.items()})
 
     async def take_point(self, topics: Collection[SourceTopic]) -> RestorePoint:
         request = TakeRestorePointRequest(
-            topic_ids=[each.topic_id for each in topics], groups=self._config.groups
+            topic_ids=[each.topic_id for each in topics],
+            groups=self._config.groups,
+            exclude_groups=[f"{STATE_PREFIX}*", *self._config.exclude_groups][:MAX_PATTERNS],
+            queue_state_bytes=self._queue_state_bytes,
         )
         address, self._point_broker = self._point_broker or await self._any_broker(), ""
         response = await self._client.call_broker(
@@ -87,6 +100,10 @@ class ClusterSource:
         _, listed = await self._look_up(partition, EARLIEST)
         return listed.offset
 
+    async def offset_at(self, partition: SourcePartition, time_ms: int) -> int | None:
+        _, listed = await self._look_up(partition, BY_TIMESTAMP, timestamp_ms=time_ms)
+        return None if listed.offset < 0 else listed.offset
+
     async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:
         _, listed = await self._look_up(partition, EPOCH_END, epoch)
         return listed.leader_epoch, listed.offset
@@ -105,7 +122,12 @@ class ClusterSource:
         return self._client.rng.choice(live)
 
     async def _look_up(
-        self, partition: SourcePartition, position: OffsetPosition.ValueType, epoch: int = 0
+        self,
+        partition: SourcePartition,
+        position: OffsetPosition.ValueType,
+        epoch: int = 0,
+        *,
+        timestamp_ms: int = 0,
     ) -> tuple[int, ListedOffset]:
         """Ask the partition's leader for an offset. Returns that leader's epoch and its answer."""
         request = ListOffsetsRequest(isolation=READ_UNCOMMITTED)
@@ -114,6 +136,7 @@ class ClusterSource:
             partition=partition.topic_partition.partition,
             position=position,
             epoch=epoch,
+            timestamp_ms=timestamp_ms,
         )
 
         async def ask(address: str, asked: list[Asked[None]], call_s: float) -> Sequence[ListedOffset]:
@@ -127,7 +150,8 @@ class ClusterSource:
         return item.leader_epoch, listed
 
 
-def _source_topic(topic: TopicInfo) -> SourceTopic:
+def source_topic(topic: TopicInfo) -> SourceTopic:
+    """Return the description of a Streamkeep topic as a link's source."""
     mirror = topic.mirror
     return SourceTopic(
         topic.name,

@@ -9,6 +9,7 @@ import re
 import tomllib
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -41,9 +42,9 @@ SOURCE_CODEC: Final = "source"
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_-]{0,99}")
 _TOPIC_PATTERN = re.compile(r"[a-zA-Z0-9._*-]{1,249}")
-_MAX_PATTERNS = 1_000
+MAX_PATTERNS = 1_000
 _PATTERN_LISTS = ("topics", "exclude_topics", "groups", "exclude_groups")
-_KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls", "compression")
+_KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls", "compression", "start")
 _CODECS = (SOURCE_CODEC, *(each.name.lower() for each in Codec))
 _SECURITY_KEYS = ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)
 
@@ -111,9 +112,11 @@ class LinkConfig:
     exclude_groups: tuple[str, ...] = ()
     acls: bool = False
     compression: str = SOURCE_CODEC
+    start: str | datetime = "earliest"
 
     def __post_init__(self) -> None:
         check_link_name(self.name)
+        _check_start(self.start)
         for key in _PATTERN_LISTS:
             _check_patterns(key, getattr(self, key))
         if not self.topics:
@@ -150,8 +153,11 @@ class LinkConfig:
             raise LinkFileError(f"{path}: {error}") from None
 
     def reversed(self) -> LinkConfig:
-        """Return this mirroring configuration with the source and destination clusters exchanged."""
-        return replace(self, source=self.destination, destination=self.source)
+        """Return this mirroring configuration with the source and destination clusters exchanged.
+
+        `start` does not carry over, because the way back must have everything that was written meanwhile.
+        """
+        return replace(self, source=self.destination, destination=self.source, start="earliest")
 
     def selects_topic(self, topic: str) -> bool:
         """Return whether the link copies this topic. The state topics of links, and the `.diverged` topics
@@ -189,11 +195,22 @@ def _matches(name: str, patterns: Collection[str]) -> bool:
     return any(fnmatchcase(name, each.replace("[", "[[]").replace("?", "[?]")) for each in patterns)
 
 
+def _check_start(start: object) -> None:
+    if isinstance(start, datetime) and start.utcoffset() is not None:
+        if start.timestamp() < 0:
+            raise LinkFileError("`start` must not be before 1970")
+    elif start not in ("earliest", "latest"):
+        raise LinkFileError(
+            '`start` must be "earliest", "latest", or a time with its zone and without quotes, such as '
+            "2026-03-01T12:00:00Z"
+        )
+
+
 def _check_patterns(key: str, patterns: object) -> None:
     if not isinstance(patterns, tuple | list) or not all(isinstance(each, str) for each in patterns):
         raise LinkFileError(f'`{key}` must be a list of names or patterns, such as ["orders", "shop.*"]')
-    if len(patterns) > _MAX_PATTERNS:
-        raise LinkFileError(f"`{key}` has {len(patterns)} entries, and the limit is {_MAX_PATTERNS}")
+    if len(patterns) > MAX_PATTERNS:
+        raise LinkFileError(f"`{key}` has {len(patterns)} entries, and the limit is {MAX_PATTERNS}")
     for each in patterns:
         if each == ".*":
             raise LinkFileError(f'`{key}` does not take regular expressions: use "*" to match every name')

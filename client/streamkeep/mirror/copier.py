@@ -19,7 +19,8 @@ from streamkeep.mirror.appending import Appender
 from streamkeep.mirror.destination import Destination
 from streamkeep.mirror.diverged import save_tail
 from streamkeep.mirror.frames import Chunk
-from streamkeep.mirror.points import point_of_partition
+from streamkeep.mirror.matching import Matcher
+from streamkeep.mirror.points import first_offsets, point_of_partition
 from streamkeep.mirror.source import Reader, Source, SourcePartition
 from streamkeep.mirror.state import read_checkpoints
 from streamkeep.topic_partition import TopicPartition
@@ -179,6 +180,8 @@ class _Attempt:
     async def run(self) -> None:
         """Copy until an error or a truncation of the mirror ends the attempt."""
         await self._resume()
+        await self._skip_if_asked()
+        await self._check_last_batch()
         offset = self._appender.end_offset
         while True:
             try:
@@ -201,6 +204,28 @@ class _Attempt:
         self._checkpoint = checkpoints.ending_at(self._checkpoint, end)
         if not self._checkpoint.epochs and start < end:
             await self._return_to_point()
+        first = first_offsets(self._mirror).get(self._topic_partition.partition, 0)
+        if not self._checkpoint.epochs and self._checkpoint.intact_from < first == end:
+            await self._commit(checkpoints.after_cut(self._checkpoint, first, is_empty=True))
+
+    async def _skip_if_asked(self) -> None:
+        """Leave out the record at which copying has stopped, if an operator has asked for that."""
+        end, number = self._appender.end_offset, self._topic_partition.partition
+        offset = self._destination.state.control_of(self._mirror).skips.get(number, -1)
+        if checkpoints.has_stopped_at(self._checkpoint, offset) and end <= offset:
+            _logger.warning("skipping offsets %d to %d of %s, as asked", end, offset, self._topic_partition)
+            await self._commit(checkpoints.with_skip(self._checkpoint, end, offset + 1))
+            self._appender.skip_to(offset + 1)
+            await self._appender.flush()
+
+    async def _check_last_batch(self) -> None:
+        """Truncate the mirror if its last batch is not the one that the source has at that offset."""
+        if self._destination.is_from_kafka:
+            return
+        start = max(self._appender.stored.log_start_offset, self._checkpoint.intact_from)
+        matcher = Matcher(self._source, self._destination.logs, self._partition)
+        if (offset := await matcher.divergence(start, self._appender.end_offset)) is not None:
+            await self._save_and_cut(offset, "the source has other records at these offsets")
 
     async def _return_to_point(self) -> None:
         """Recover from losing the saved history of the source's leader epochs. The mirror is truncated to the
@@ -377,6 +402,8 @@ class _Attempt:
             return
         point = point_of_partition(stored, self._mirror, self._topic_partition.partition)
         self._is_reporting, self._reported_s, self._reported_point = True, now_s, stored
+        if stored is not None and (stored.is_from_mirror or point is None):
+            stored = None  # The lag is unknown.
         self._appender.set_limits(
             log_start_offset=self._checkpoint.intact_from if point is None else point.log_start_offset,
             compaction_limit=0 if point is None else point.stable_offset,

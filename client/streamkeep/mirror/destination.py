@@ -10,6 +10,7 @@ from streamkeep.compacted import Loader
 from streamkeep.mirror.appending import MirrorAppends
 from streamkeep.mirror.catalog import Catalog
 from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.diverged import LogReader
 from streamkeep.mirror.state import LinkState, ensure_state_topic, state_name
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -28,6 +29,8 @@ class Destination:
         self.client = client
         self.link = config.name
         self.appends = MirrorAppends(client)
+        self.logs = LogReader(client)
+        self.is_from_kafka = config.source.is_kafka
         self.state = LinkState()
         self.cluster_id = ""
         self.topics: dict[str, TopicInfo] = {}
@@ -36,7 +39,7 @@ class Destination:
         """
         self.mirrors: dict[str, TopicInfo] = {}
         """The topics into which the link may copy: its own read-only mirrors that still match its topic
-        patterns.
+        patterns, and are not paused.
         """
         self.on_refresh: Callable[[], None] = lambda: None
         self._config = config
@@ -65,12 +68,15 @@ class Destination:
         self.on_refresh()
 
     async def aclose(self) -> None:
-        """Close the append streams and stop reading the link's state topic. The client stays open."""
+        """Close the streams and stop reading the link's state topic. The client stays open."""
         try:
             await self.appends.aclose()
+            await self.logs.aclose()
         finally:
             await self._loader.close()
 
     def _is_mirror(self, topic: TopicInfo) -> bool:
         is_ours = topic.mirror.link == self.link and topic.mirror.state == TOPIC_MIRROR
-        return is_ours and self._config.selects_topic(topic.name)
+        return (
+            is_ours and self._config.selects_topic(topic.name) and not self.state.control_of(topic).is_paused
+        )

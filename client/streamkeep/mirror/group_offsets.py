@@ -6,57 +6,84 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from hashlib import blake2b
 from typing import NamedTuple
 
+from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
 from streamkeep.routing import ask_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
+from streamkeep_common.image.features import RECOVERY_FEATURE_LEVEL
 from streamkeep_common.methods import ALTER_QUEUE, COMMIT_OFFSETS
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.groups_pb2 import CommitOffsetsRequest, CommitOffsetsResponse, TopicOffsets
-from streamkeep_proto.v1.queues_pb2 import AlterQueueRequest, CreateQueue, JoinQueue
+from streamkeep_proto.v1.queues_pb2 import (
+    AlterQueueRequest,
+    AlterQueueResponse,
+    CreateQueue,
+    JoinQueue,
+    RestoreQueue,
+)
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
 
 GROUPS_AT_A_TIME = 64
 
+Offsets = Mapping[TopicPartition, CommittedOffset]
+
 
 class CopiedGroups(NamedTuple):
-    """The result of copying group offsets, which lists only the groups that were not copied. `active` has
-    those with members in the destination cluster, and `failed` has the error of each of the others.
-    """
+    """The result of copying group offsets, which lists only the groups that were not copied exactly."""
 
     active: list[str]
+    """The groups whose offsets differ, and which have members in the destination cluster."""
     failed: dict[str, StreamkeepError]
+    behind: list[str]
+    """Those of the `active` groups that lack one of the offsets, or have a lower one."""
+    kept_queues: list[str]
+    """The work queues that keep their state, because their workers have finished jobs in the mirror."""
+    partial_queues: list[str]
+    """The work queues of which only the lowest unfinished offsets were copied."""
 
 
 async def commit_groups(
-    client: Client, points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo], *, timeout_s: float
+    client: Client,
+    points: Iterable[RestorePoint],
+    mirrors: Mapping[str, TopicInfo],
+    *,
+    timeout_s: float,
+    validate_only: bool = False,
+    restored: dict[str, bytes] | None = None,
 ) -> CopiedGroups:
-    """Commit the group offsets in `points` (snapshots of the source's offsets) to the destination, for the
-    topics in `mirrors`. Offsets that are already committed are skipped.
+    """Copy the group offsets and queue states in `points` (snapshots of the source's offsets) to the
+    destination, for the topics in `mirrors`. Offsets that are already committed are skipped.
 
-    A group that is a work queue in the source is created as one before its first commit. A commit fails if
-    the topic's mirror state has changed since `mirrors` was read, as after a failover.
+    A commit fails if the topic's mirror state has changed since `mirrors` was read, as after a failover. The
+    brokers do not move back a group that has committed in a mirror itself. `restored` lets a caller that
+    repeats the call skip the queues that have not changed; it is updated.
     """
     groups = _merged(points, mirrors)
     current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)
-    result = CopiedGroups([], {})
-
-    async def copy(group: GroupPoint) -> None:
-        try:
-            await _copy_group(client, group, current[group.group], timeout_s)
-        except GroupNotEmptyError:
-            result.active.append(group.group)
-        except StreamkeepError as error:
-            result.failed[group.group] = error
-
+    if any(each.HasField("queue_state") for each in groups.values()) and not await _restores_queues(client):
+        for group in groups.values():
+            group.ClearField("queue_state")
+    copy = _Copy(client, mirrors, timeout_s, validate_only, {} if restored is None else restored)
     ordered = list(groups.values())
     for start in range(0, len(ordered), GROUPS_AT_A_TIME):
-        await asyncio.gather(*map(copy, ordered[start : start + GROUPS_AT_A_TIME]))
-    result.active.sort()
-    return result
+        await asyncio.gather(
+            *(copy.group(each, current[each.group]) for each in ordered[start : start + GROUPS_AT_A_TIME])
+        )
+    for name in copy.restored.keys() - groups.keys():
+        del copy.restored[name]
+    copy.result.active.sort()
+    return copy.result
+
+
+async def _restores_queues(client: Client) -> bool:
+    admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
+    return (await admin.describe_cluster()).feature_level >= RECOVERY_FEATURE_LEVEL
 
 
 def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) -> dict[str, GroupPoint]:
@@ -72,6 +99,9 @@ def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) ->
             merged = groups.setdefault(group.group, GroupPoint(group=group.group))
             if group.HasField("queue"):
                 merged.queue.CopyFrom(group.queue)
+            if group.HasField("queue_state"):
+                merged.queue_state.CopyFrom(group.queue_state)
+                merged.is_queue_whole = group.is_queue_whole
             mirror = mirrors[offsets.topic]
             topic = merged.topics.add(
                 topic=mirror.name, topic_id=mirror.topic_id, mirror_version=mirror.mirror.version
@@ -81,36 +111,85 @@ def _merged(points: Iterable[RestorePoint], mirrors: Mapping[str, TopicInfo]) ->
     return groups
 
 
-async def _copy_group(
-    client: Client,
-    group: GroupPoint,
-    current: Mapping[TopicPartition, CommittedOffset] | StreamkeepError,
-    timeout_s: float,
-) -> None:
-    if isinstance(current, UnknownGroupError):
-        current = {}
-    if isinstance(current, StreamkeepError):
-        raise current
-    changed = [each for each in group.topics if _differs(each, current)]
-    if not changed:
-        return
-    if group.HasField("queue") and not current:  # A group that has offsets can no longer become a queue.
-        create = CreateQueue(queue=JoinQueue(definition=group.queue, topic_id=changed[0].topic_id))
-        creation = AlterQueueRequest(queue=group.group, create=create)
-        await group_host(client, group.group).call(ALTER_QUEUE, creation, timeout_s=timeout_s)
-    request = CommitOffsetsRequest(group=group.group, topics=changed)
+@dataclass(slots=True)
+class _Copy:
+    """One call of `commit_groups`."""
 
-    async def ask(address: str, _groups: Sequence[str], call_s: float) -> Sequence[CommitOffsetsResponse]:
-        return [await client.call_broker(address, COMMIT_OFFSETS, request, timeout_s=call_s)]
+    client: Client
+    mirrors: Mapping[str, TopicInfo]
+    timeout_s: float
+    validate_only: bool
+    restored: dict[str, bytes]
+    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], []))
 
-    response = (await ask_hosts(client, [group.group], ask, timeout_s=timeout_s))[group.group]
-    if isinstance(response, StreamkeepError):
-        raise response
-    for failure in response.failures:
-        raise_if_error(failure.error)
+    async def group(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
+        """Copy one group, which has the offsets `current` in the destination, and note the outcome."""
+        if isinstance(current, UnknownGroupError):
+            current = {}
+        if isinstance(current, StreamkeepError):
+            self.result.failed[group.group] = current
+            return
+        if group.HasField("queue") and not (group.HasField("queue_state") and group.is_queue_whole):
+            self.result.partial_queues.append(group.group)
+        try:
+            await (self._restore if group.HasField("queue_state") else self._commit)(group, current)
+        except GroupNotEmptyError:
+            self.result.active.append(group.group)
+            if group.HasField("queue") or any(_is_behind(each, current) for each in group.topics):
+                self.result.behind.append(group.group)
+        except StreamkeepError as error:
+            self.result.failed[group.group] = error
+
+    async def _restore(self, group: GroupPoint, current: Offsets) -> None:
+        topic, letters = group.topics[0], self.mirrors.get(group.queue.dead_letters)
+        is_copied = letters is not None and letters.mirror.peer_topic_id == group.queue_state.dead_letters_id
+        restore = RestoreQueue(
+            queue=JoinQueue(definition=group.queue, topic_id=topic.topic_id),
+            state=group.queue_state,
+            dead_letters_id=letters.topic_id if letters is not None and is_copied else b"",
+            mirror_version=topic.mirror_version,
+            validate_only=self.validate_only,
+        )
+        digest = blake2b(restore.SerializeToString(), digest_size=16).digest()
+        if current and self.restored.get(group.group) == digest:
+            return
+        if (await self._alter(AlterQueueRequest(queue=group.group, restore=restore))).is_kept:
+            self.result.kept_queues.append(group.group)
+        self.restored[group.group] = digest
+
+    async def _commit(self, group: GroupPoint, current: Offsets) -> None:
+        changed = [each for each in group.topics if _differs(each, current)]
+        if not changed:
+            return
+        # A group that has offsets can no longer become a queue.
+        if group.HasField("queue") and not current and not self.validate_only:
+            create = CreateQueue(queue=JoinQueue(definition=group.queue, topic_id=changed[0].topic_id))
+            await self._alter(AlterQueueRequest(queue=group.group, create=create))
+        request = CommitOffsetsRequest(group=group.group, topics=changed, validate_only=self.validate_only)
+
+        async def ask(address: str, _groups: Sequence[str], call_s: float) -> Sequence[CommitOffsetsResponse]:
+            return [await self.client.call_broker(address, COMMIT_OFFSETS, request, timeout_s=call_s)]
+
+        response = (await ask_hosts(self.client, [group.group], ask, timeout_s=self.timeout_s))[group.group]
+        if isinstance(response, StreamkeepError):
+            raise response
+        for failure in response.failures:
+            raise_if_error(failure.error)
+
+    async def _alter(self, request: AlterQueueRequest) -> AlterQueueResponse:
+        return await group_host(self.client, request.queue).call(
+            ALTER_QUEUE, request, timeout_s=self.timeout_s
+        )
 
 
-def _differs(wanted: TopicOffsets, current: Mapping[TopicPartition, CommittedOffset]) -> bool:
+def _is_behind(wanted: TopicOffsets, current: Offsets) -> bool:
+    found = (current.get(TopicPartition(wanted.topic, each.partition)) for each in wanted.partitions)
+    return any(
+        ours is None or ours.offset < each.offset for ours, each in zip(found, wanted.partitions, strict=True)
+    )
+
+
+def _differs(wanted: TopicOffsets, current: Offsets) -> bool:
     """Return whether a topic's committed offsets, or their metadata or epochs, are not the wanted ones."""
     for each in wanted.partitions:
         found = current.get(TopicPartition(wanted.topic, each.partition))

@@ -9,14 +9,19 @@ in the status and the job is retried.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 
 from google.protobuf.message import Message
 
-from streamkeep.admin.admin import Admin
-from streamkeep.admin.mirror_topics import add_mirror_partitions, alter_mirror_settings, create_mirror
+from streamkeep.admin.mirror_topics import (
+    add_mirror_partitions,
+    alter_mirror_settings,
+    alter_mirrors,
+    create_mirror,
+)
 from streamkeep.mirror import planning
+from streamkeep.mirror.acls import AclCopier
 from streamkeep.mirror.checkpoints import MAX_ERROR_BYTES
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.destination import Destination
@@ -24,17 +29,18 @@ from streamkeep.mirror.group_offsets import commit_groups
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
 from streamkeep.mirror.source import Source, SourceTopic
-from streamkeep.mirror.state import ACLS, POINT, STATUS, read_checkpoints, write_state
+from streamkeep.mirror.starts import first_cuts
+from streamkeep.mirror.state import ACLS, POINT, STATUS, USED, read_checkpoints, write_state
 from streamkeep.mirror.status import topic_status
 from streamkeep.offsets import list_offsets
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import ClusterMismatchError, StreamkeepError
-from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
 from streamkeep_common.tasks import AutoResetEvent, run_together
-from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls, StoredStatus
+from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorCut
+from streamkeep_proto.v1.mirror_state_pb2 import StoredStatus
 from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
 
 ROUND_S = 1.0
@@ -48,7 +54,6 @@ offsets. The delay doubles up to a limit.
 """
 
 CALL_TIMEOUT_S = 2.0
-ACLS_AT_A_TIME = 1_000
 MAX_LISTED = 100
 """The most entries in each of two lists in a mirror link's status: its errors, and the groups whose offsets
 are not copied because they have members in the destination.
@@ -78,8 +83,9 @@ class Leader:
         self._pending = PendingPoints()
         self._deleted_below: dict[TopicPartition, int] = {}
         self._source_points: dict[str, TopicPoint] = {}
-        self._ends_when_promoted: dict[bytes, int] = {}
-        self._growing: set[bytes] = set()
+        self._growing: set[str] = set()
+        self._first_topics: Collection[str] | None = None
+        self._acls: AclCopier | None = None
         self._errors: dict[str, str] = {}
         self._active_groups: list[str] = []
         self._unread_groups: dict[str, str] = {}
@@ -92,7 +98,14 @@ class Leader:
         """
         await self._destination.refresh()
         jobs = [self._follow_source(), self._store_points(), self._follow_groups(), self._watch_old_source()]
-        await run_together(*jobs, *([self._follow_acls()] if self._config.acls else ()))
+        reported = self._destination.state.status.topics
+        self._growing = {each.topic for each in reported if each.state == State.SOURCE_GROWING}
+        if self._config.acls:
+            self._acls = AclCopier(
+                self._config, self._source, self._destination, lambda acls: self._write({ACLS: acls})
+            )
+            jobs.append(self._follow_acls(self._acls))
+        await run_together(*jobs)
 
     @asynccontextmanager
     async def _job(self, what: str) -> AsyncIterator[None]:
@@ -137,9 +150,11 @@ class Leader:
                 await self._follow_topics()
                 # Discard a restore point that lacks a new topic or partition, which a transaction in the
                 # restore point may also have written to.
-                if point is not None and covers(point, [source for source, _ in self._copying()]):
+                now = [source for source, _ in self._copying()]
+                if point is not None and covers(point, now):
+                    relayed = {each.name for each in (*topics, *now) if each.mirror_of}
                     self._source_points = {each.topic: each for each in point.topics}
-                    self._pending.add(PendingPoint(point, asked_ms, deleted_below))
+                    self._pending.add(PendingPoint(point, asked_ms, deleted_below, relayed))
                     self._has_point.set()
             has_grown = len(self._copying()) > len(topics)
             await self._clock.sleep(0 if has_grown else max(0, began_s + ROUND_S - self._clock.monotonic()))
@@ -151,6 +166,9 @@ class Leader:
             config, source.cluster_id, destination.cluster_id, destination.topics.values()
         )
         plans = planning.plan_topics(config, source, destination.cluster_id, destination.topics)
+        if self._first_topics is None:
+            is_new = not any(each.mirror.link == config.name for each in destination.topics.values())
+            self._first_topics = set(source.topics) if is_new else ()
         has_changed = False
         for what in [each for each in self._errors if each.startswith("update topic ")]:
             if what.removeprefix("update topic ") not in plans:
@@ -174,13 +192,20 @@ class Leader:
         """
         source, mirror = plan.source, plan.mirror
         if source is not None and plan.state is State.CREATING:
-            await create_mirror(self._client, planning.new_mirror(self._config.name, cluster_id, source))
+            topic = planning.new_mirror(self._config.name, cluster_id, source)
+            topic.mirror.cuts.extend(await self._first_cuts(source))
+            await create_mirror(self._client, topic)
             if source.unmapped_settings:
                 unmapped = ", ".join(source.unmapped_settings)
                 _logger.warning("these settings of topic %s are not copied: %s", source.name, unmapped)
             return True
         if source is None or mirror is None or plan.state is not State.COPYING:
             return False
+        if source.generation > mirror.mirror.generation:  # A later promotion must outrank the source's.
+            change = MirrorChange(topic_id=mirror.topic_id, expected_version=mirror.mirror.version)
+            change.state, change.generation = TOPIC_MIRROR, source.generation
+            await alter_mirrors(self._client, [change])
+            return True
         has_grown = source.partitions > len(mirror.partitions)
         if has_grown:
             await add_mirror_partitions(self._client, mirror.name, mirror.mirror.version, source.partitions)
@@ -188,6 +213,14 @@ class Leader:
         if changed or unset:
             await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed, unset)
         return has_grown or bool(changed or unset)
+
+    async def _first_cuts(self, topic: SourceTopic) -> list[MirrorCut]:
+        """Return the cuts that make a new mirror begin at the link's `start`."""
+        start = self._config.start
+        # A topic that appears after the link's first start has only records that were written since then.
+        if start == "latest" and topic.name not in (self._first_topics or ()):
+            return []
+        return await first_cuts(self._source, topic, start, is_kafka=self._config.source.is_kafka)
 
     async def _store_points(self) -> None:
         check_s, status_due_s = ROUND_S, float("-inf")
@@ -209,9 +242,24 @@ class Leader:
                 parts = stored_points(complete, mirrors, self._config)
                 records = {POINT + topic: each for topic, each in parts.items()}
             if records or self._clock.monotonic() >= status_due_s:
-                await self._write({**records, STATUS: self._status(known)})
+                await self._write(
+                    {**records, **self._used_offsets(mirrors, records), STATUS: self._status(known)}
+                )
                 status_due_s = self._clock.monotonic() + 1.5 * ROUND_S
                 self._has_stored.set()
+
+    def _used_offsets(self, mirrors: Mapping[str, TopicInfo], points: Collection[str]) -> dict[str, Message]:
+        """Return the records that say how far the source is ahead of the stored restore points. `points` has
+        the keys of those that are about to be stored.
+        """
+        records: dict[str, Message] = {}
+        state, is_behind = self._destination.state, len(self._pending) > 0
+        for name, point in self._source_points.items():
+            if name in mirrors and (is_behind or POINT + name not in points):
+                used = state.used_offsets(mirrors[name], [each.end_offset for each in point.partitions])
+                if used != state.used_offsets(mirrors[name]):
+                    records[USED + name] = used
+        return records
 
     async def _read_progress(self, mirrors: Mapping[str, TopicInfo]) -> dict[TopicPartition, Progress]:
         """Return each mirror partition's high watermark and saved copy progress. A partition is omitted if
@@ -238,78 +286,67 @@ class Leader:
             source=str(self._config.source),
             errors=[f"cannot {what}: {why}" for what, why in (self._errors | unread).items()][:MAX_LISTED],
             active_groups=self._active_groups[:MAX_LISTED],
+            acls_ms=None if self._acls is None else self._acls.copied_ms,
         )
         if self._plans is None:  # The source has not answered this leader yet.
             status.topics.extend(self._destination.state.status.topics)
         for name, plan in (self._plans or {}).items():
-            is_growing = plan.source is not None and plan.source.topic_id in self._growing
             status.topics.append(
-                topic_status(name, plan, self._source_points.get(name), progress, is_growing=is_growing)
+                topic_status(
+                    name, plan, self._source_points.get(name), progress, is_growing=name in self._growing
+                )
             )
         return status
 
     async def _watch_old_source(self) -> None:
-        """Log a warning if producers still write to the source cluster after a topic has failed over."""
+        """Look for records that only the old source of a promoted topic has, while it is writable."""
         while True:
             await self._clock.sleep(2 * ROUND_S)
-            topics = [plan.source for plan in (self._plans or {}).values() if _may_grow(plan) and plan.source]
-            ends = {}
+            if self._plans is None:
+                continue
+            plans = {name: plan for name, plan in self._plans.items() if _may_grow(plan)}
+            self._growing &= plans.keys()
+            topics = [
+                plan.source for name, plan in plans.items() if plan.source and name not in self._growing
+            ]
             async with self._job("check the sources of promoted topics"):
-                for topic in (await self._source.take_point(topics)).topics if topics else ():
-                    ends[topic.topic_id] = sum(each.end_offset for each in topic.partitions)
-            first = self._ends_when_promoted
-            for topic_id in first.keys() - {each.topic_id for each in topics}:
-                del first[topic_id]
-                self._growing.discard(topic_id)
-            for source in (each for each in topics if each.topic_id in ends.keys() - self._growing):
-                if ends[source.topic_id] > first.setdefault(source.topic_id, ends[source.topic_id]):
-                    _logger.warning(
-                        "topic %s was promoted, but its source is still written to; those records are not "
-                        "copied, so move the producers to the destination cluster",
-                        source.name,
-                    )
-                    self._growing.add(source.topic_id)
+                for each in (await self._source.take_point(topics)).topics if topics else ():
+                    if (mirror := plans[each.topic].mirror) and planning.uncopied_offsets(each, mirror):
+                        _logger.warning(
+                            "topic %s was promoted, but its source is still written to or has records that "
+                            "were not copied; move its producers to the destination cluster",
+                            each.topic,
+                        )
+                        self._growing.add(each.topic)
 
     # --- groups and ACLs ---
 
     async def _follow_groups(self) -> None:
         destination = self._destination
+        restored: dict[str, bytes] = {}
         while True:
             await self._has_stored.wait()
             async with self._job("copy group offsets"):
                 await destination.refresh()
                 mirrors = destination.mirrors
                 points = [each.point for each in map(destination.state.point_of, mirrors.values()) if each]
-                copied = await commit_groups(self._client, points, mirrors, timeout_s=CALL_TIMEOUT_S)
+                copied = await commit_groups(
+                    self._client, points, mirrors, timeout_s=CALL_TIMEOUT_S, restored=restored
+                )
                 self._active_groups = copied.active
                 for group, error in copied.failed.items():
                     raise type(error)(f"group {group}: {error.message}")
 
-    async def _follow_acls(self) -> None:
-        added = set(map(acl_from_record, self._destination.state.acls.acls))
-        admin = Admin(self._client)
+    async def _follow_acls(self, acls: AclCopier) -> None:
         while True:
             await self._clock.sleep(ROUND_S)
-            to_add: list[Acl] = []
-            to_remove: list[Acl] = []
             async with self._job("read ACLs"):
                 if self._copying():
-                    theirs, ours = await self._source.list_acls(), await admin.list_acls()
-                    to_add, to_remove = planning.acl_changes(self._config, theirs, ours, added)
-            to_add, to_remove = to_add[:ACLS_AT_A_TIME], to_remove[:ACLS_AT_A_TIME]
-            added = await self._store_acls(added, added.union(to_add))
+                    await acls.read()
+            await acls.store()
             async with self._job("copy ACLs"):
-                if to_add:
-                    await admin.add_acls(to_add)
-                if to_remove:
-                    await admin.remove_acls(to_remove)
-            if "copy ACLs" not in self._errors:
-                added = await self._store_acls(added, added.difference(to_remove))
-
-    async def _store_acls(self, stored: set[Acl], added: set[Acl]) -> set[Acl]:
-        if added != stored:
-            await self._write({ACLS: CopiedAcls(acls=map(acl_to_record, sorted(added)))})
-        return added
+                await acls.apply()
+            await acls.store()
 
 
 def _may_grow(plan: TopicPlan) -> bool:

@@ -14,8 +14,10 @@ from streamkeep_common.authorization.terms import GROUP, TOPIC, WILDCARD
 from streamkeep_common.errors import ClusterMismatchError
 from streamkeep_common.image.access import Acl
 from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES
+from streamkeep_common.settings.topic import COMPACT
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING
+from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
 
 
 class State(StrEnum):
@@ -23,6 +25,9 @@ class State(StrEnum):
 
     COPYING = "copying"
     STOPPED = "stopped"
+    RECOPYING = "recopying"
+    PAUSED = "paused"
+    SOURCE_FROZEN = "source-frozen"
     CREATING = "creating"
     MISSING = "missing"
     CONFLICT = "conflict"
@@ -31,6 +36,12 @@ class State(StrEnum):
     PROMOTING = "promoting"
     PROMOTED = "promoted"
     SOURCE_GROWING = "source-growing"
+
+
+PROMOTING_DETAIL = (
+    "the topic accepts no writes until a switchover or a failover has finished; if that command was "
+    "interrupted, run it again"
+)
 
 
 class TopicPlan(NamedTuple):
@@ -85,7 +96,7 @@ def plan_topics(
 
 def _state_of_mirror(config: LinkConfig, source: SourceTopic | None, topic: TopicInfo) -> tuple[State, str]:
     if topic.mirror.state == TOPIC_PROMOTING:
-        return State.PROMOTING, "a switchover or a failover is making the mirror writable"
+        return State.PROMOTING, PROMOTING_DETAIL
     if topic.mirror.state != TOPIC_MIRROR:
         return State.PROMOTED, ""
     if not config.selects_topic(topic.name):
@@ -140,12 +151,45 @@ def _copied(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def acl_changes(
-    config: LinkConfig, source: Iterable[Acl], destination: Collection[Acl], added: Collection[Acl]
+    config: LinkConfig,
+    source: Iterable[Acl],
+    destination: Collection[Acl],
+    added: Collection[Acl],
+    promoted: Collection[str] = (),
 ) -> tuple[list[Acl], list[Acl]]:
-    """Return the ACLs to add to the destination and to remove from it. `added` are the ACLs that the link has
-    added before, and no others are ever removed."""
-    wanted = {each for each in source if _concerns_link(config, each)}
-    return sorted(wanted.difference(destination)), sorted(set(added) - wanted)
+    """Return the ACLs to add to the destination and to remove from it.
+
+    `added` are the ACLs that the link is responsible for, and no others are ever removed. The rules for one
+    of the `promoted` topics are left alone, because the destination is the live cluster for those.
+    """
+
+    def is_followed(acl: Acl) -> bool:
+        return acl.resource_type != TOPIC or acl.prefix or acl.name not in promoted
+
+    wanted = acls_of_link(config, source)
+    to_add, to_remove = wanted.difference(destination), set(added) - wanted
+    return sorted(filter(is_followed, to_add)), sorted(filter(is_followed, to_remove))
+
+
+def acls_of_link(config: LinkConfig, acls: Iterable[Acl]) -> set[Acl]:
+    """Return those of the ACLs that can apply to a topic or a group that the link selects."""
+    return {each for each in acls if _concerns_link(config, each)}
+
+
+def uncopied_offsets(source: TopicPoint, promoted: TopicInfo) -> int:
+    """Return by how many offsets the old source of a promoted topic extends beyond the kept records."""
+    kept = {each.partition: each.offset for each in promoted.mirror.branches}
+    return sum(max(0, each.end_offset - kept.get(number, 0)) for number, each in enumerate(source.partitions))
+
+
+def is_compacted(settings: Mapping[str, str]) -> bool:
+    """Return whether a topic with these settings is compacted."""
+    return COMPACT in settings.get("cleanup_policy", "")
+
+
+def settings_in(topic: TopicInfo) -> dict[str, str]:
+    """Return all of a topic's settings, including the defaults."""
+    return {each.name: each.value for each in topic.settings}
 
 
 def _concerns_link(config: LinkConfig, acl: Acl) -> bool:

@@ -7,7 +7,8 @@ wholly or not at all.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -15,12 +16,15 @@ from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, epoch_at
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.source import SourceTopic
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_RESTART
 from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
 
 MAX_PENDING = 16
+MAX_QUEUE_STATES_BYTES = 256 * KIB
+"""The most that the states of work queues may add to one topic's stored point, which must fit in a batch."""
 
 
 class PendingPoint(NamedTuple):
@@ -34,6 +38,8 @@ class PendingPoint(NamedTuple):
     """For each partition, the offset below which the source was already known to have deleted records when
     the snapshot was requested.
     """
+    relayed: Collection[str] = ()
+    """The topics that were mirrors in the source, so that their end offsets may be of any age."""
 
 
 class Progress(NamedTuple):
@@ -132,14 +138,27 @@ def stored_points(
                 mirror_version=mirror.mirror.version,
                 leader_epochs=[each.leader_epoch for each in mirror.partitions],
                 asked_ms=pending.asked_ms,
-                point=RestorePoint(time_ms=point.time_ms, cluster_id=point.cluster_id, topics=[topic]),
+                point=RestorePoint(
+                    time_ms=point.time_ms,
+                    cluster_id=point.cluster_id,
+                    topics=[topic],
+                    hidden_groups=point.hidden_groups,
+                ),
                 is_from_kafka=config.source.is_kafka,
+                is_from_mirror=topic.topic in pending.relayed,
             )
+    queue_bytes: Counter[str] = Counter()
     for group in (each for each in point.groups if config.selects_group(each.group)):
         queue = group.queue if group.HasField("queue") else None
         for offsets in group.topics:
             if offsets.topic in parts:
-                parts[offsets.topic].point.groups.add(group=group.group, topics=[offsets], queue=queue)
+                added = parts[offsets.topic].point.groups.add(
+                    group=group.group, topics=[offsets], queue=queue
+                )
+                queue_bytes[offsets.topic] += group.queue_state.ByteSize()
+                if group.HasField("queue_state") and queue_bytes[offsets.topic] <= MAX_QUEUE_STATES_BYTES:
+                    added.queue_state.CopyFrom(group.queue_state)
+                    added.is_queue_whole = group.is_queue_whole
     return parts
 
 
@@ -158,3 +177,30 @@ def point_of_partition(
         each.kind == CUT_RESTART or each.offset < point.end_offset for each in cuts
     )
     return None if is_void else point
+
+
+def voided_partitions(stored: StoredPoint | None, mirror: TopicInfo) -> list[int]:
+    """Return the partitions that a cut has robbed of records which the stored restore point covered."""
+    count = 0 if stored is None else len(stored.point.topics[0].partitions)
+    if stored is None or mirror.mirror.last_cut_version <= stored.mirror_version:
+        return []
+    return [each for each in range(count) if point_of_partition(stored, mirror, each) is None]
+
+
+def first_offsets(mirror: TopicInfo) -> dict[int, int]:
+    """Return the offset at which each partition began, if the link's `start` left out earlier records."""
+    cuts = (each for each in mirror.mirror.cuts if each.kind == CUT_RESTART and each.leader_epoch == 1)
+    return {each.partition: each.offset for each in cuts}
+
+
+def left_out(stored: StoredPoint, mirror: TopicInfo) -> dict[int, int]:
+    """Return, by partition, how many of the offsets that the source had at a restore point lie before the
+    link's `start`.
+    """
+    partitions = stored.point.topics[0].partitions
+    counts = {
+        at: first - partitions[at].log_start_offset
+        for at, first in first_offsets(mirror).items()
+        if at < len(partitions)
+    }
+    return {number: count for number, count in counts.items() if count > 0}

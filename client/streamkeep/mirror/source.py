@@ -33,6 +33,11 @@ class SourceTopic(NamedTuple):
     generation: int = 0
     """How many times a failover or a switchover has moved the topic's writers to another cluster."""
 
+    @property
+    def is_frozen(self) -> bool:
+        """Whether a switchover or a failback has closed the topic to writes."""
+        return not self.is_writable and not self.mirror_of
+
 
 class SourceCluster(NamedTuple):
     """The source's cluster id, and the topics that a link selects, by name."""
@@ -104,6 +109,10 @@ class Source(Protocol):
 
     async def log_start(self, partition: SourcePartition) -> int:
         """Return the partition's log start offset."""
+        ...
+
+    async def offset_at(self, partition: SourcePartition, time_ms: int) -> int | None:
+        """Return the offset of the first record whose timestamp is at least `time_ms`, if there is one."""
         ...
 
     async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:

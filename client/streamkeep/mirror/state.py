@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import zip_longest
 
 from google.protobuf.message import DecodeError, Message
 
@@ -27,9 +28,11 @@ from streamkeep_proto.v1.mirror_state_pb2 import (
     MirrorCheckpoint,
     StoredPoint,
     StoredStatus,
+    TopicControl,
+    UsedOffsets,
 )
 
-POINT, SEED, STATUS, ACLS = "point/", "seed/", "status", "acls"
+POINT, SEED, USED, CONTROL, STATUS, ACLS = "point/", "seed/", "used/", "control/", "status", "acls"
 
 TRANSACTION_TIMEOUT_MS = 10_000
 """The timeout of the transactions that write a link's state topic. It limits how long a crashed process's
@@ -60,6 +63,8 @@ class LinkState:
 
     points: dict[str, StoredPoint] = field(default_factory=dict)
     seeds: dict[str, EpochSeed] = field(default_factory=dict)
+    used: dict[str, UsedOffsets] = field(default_factory=dict)
+    controls: dict[str, TopicControl] = field(default_factory=dict)
     status: StoredStatus = field(default_factory=StoredStatus)
     acls: CopiedAcls = field(default_factory=CopiedAcls)
 
@@ -83,6 +88,24 @@ class LinkState:
             return EpochSeed()
         return seed
 
+    def control_of(self, mirror: TopicInfo) -> TopicControl:
+        """Return what an operator has told the link to do with this mirror."""
+        control = self.controls.get(mirror.name)
+        is_current = control is not None and control.topic_id == mirror.topic_id
+        return control if control is not None and is_current else TopicControl(topic_id=mirror.topic_id)
+
+    def used_offsets(self, topic: TopicInfo, *ends: Iterable[int]) -> UsedOffsets:
+        """Return the highest end offset that each partition of a topic is known to have had in any cluster.
+        Each of `ends` adds what the caller knows, by partition number.
+        """
+        known = list(ends)
+        if (used := self.used.get(topic.name)) is not None and used.topic_id == topic.topic_id:
+            known.append(used.ends)
+        if (stored := self.points.get(topic.name)) is not None and stored.topic_id == topic.topic_id:
+            known += ([each.end_offset for each in part.partitions] for part in stored.point.topics)
+        columns = zip_longest([0] * len(topic.partitions), *known, fillvalue=0)
+        return UsedOffsets(topic_id=topic.topic_id, ends=map(max, columns))
+
     def apply(self, batch: ConsumedBatch) -> None:
         """Update the state from records of the state topic."""
         for record in batch.records():
@@ -101,6 +124,10 @@ class LinkState:
             self.points[key.removeprefix(POINT)] = StoredPoint.FromString(value)
         elif key.startswith(SEED):
             self.seeds[key.removeprefix(SEED)] = EpochSeed.FromString(value)
+        elif key.startswith(USED):
+            self.used[key.removeprefix(USED)] = UsedOffsets.FromString(value)
+        elif key.startswith(CONTROL):
+            self.controls[key.removeprefix(CONTROL)] = TopicControl.FromString(value)
         elif key == STATUS:
             self.status = StoredStatus.FromString(value)
         elif key == ACLS:
@@ -152,15 +179,24 @@ async def write_state(producer: Producer[bytes, bytes], link: str, records: Mapp
 
 
 async def seed_mirrors(
-    client: Client, link: str, seeds: Mapping[str, EpochSeed], points: Mapping[str, StoredPoint] | None = None
+    client: Client,
+    link: str,
+    seeds: Mapping[str, EpochSeed],
+    points: Mapping[str, StoredPoint] | None = None,
+    more: Mapping[str, Message] | None = None,
 ) -> None:
     """Save the initial mirroring state of topics that are about to become mirrors. `seeds` has each topic's
-    leader epochs, and `points` has snapshots of the source's offsets.
+    leader epochs, and `points` has snapshots of the source's offsets. `more` has other records, by key.
 
     Call this before changing the topics' state. It briefly interrupts running mirroring.
     """
     records: dict[str, Message] = {SEED + topic: each for topic, each in seeds.items()}
     records |= {POINT + topic: each for topic, each in (points or {}).items()}
+    await store(client, link, {**records, **(more or {})})
+
+
+async def store(client: Client, link: str, records: Mapping[str, Message]) -> None:
+    """Write records to a link's state topic from outside the link, whose leader then starts over."""
     await ensure_state_topic(client, link)
     async with state_writer(client, link) as producer:
         await write_state(producer, link, records)

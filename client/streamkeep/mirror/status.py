@@ -4,24 +4,39 @@ operators see. This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
-from streamkeep.mirror.planning import State, TopicPlan
-from streamkeep.mirror.points import Progress
+from streamkeep.mirror.planning import PROMOTING_DETAIL, State, TopicPlan, is_compacted, settings_in
+from streamkeep.mirror.points import Progress, left_out, voided_partitions
 from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
-from streamkeep_proto.v1.mirror_state_pb2 import StoredTopicStatus
+from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint, StoredTopicStatus
 from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
 
 MAX_STOPPED = 20
 """The most stopped partitions of one topic whose errors are stored."""
 
+_USUAL_LAG_S = 5.0
 _HEALTHY = (State.COPYING, State.PROMOTED)
+_WITHOUT_LAG = (State.PROMOTED, State.SOURCE_GROWING, State.MISSING)
+_OF_MIRRORS = (State.COPYING, State.STOPPED, State.SOURCE_FROZEN, State.SOURCE_GONE, State.UNSELECTED)
+
+_FROZEN = (
+    "neither cluster accepts writes, because a switchover has frozen the source; if it was interrupted, run "
+    "`streamctl mirror switchover` again, or with --cancel"
+)
+_GROWING = "the old source is still writable, and has records that this cluster lacks"
+_PAUSED = "an operator has paused the topic; `streamctl mirror resume` continues copying it"
+_RELAYED = "the source is itself a mirror, so the lag is unknown; see the status of the link into the source"
+_EXPIRING = (
+    "the lag exceeds delete_retention_ms, so the link may have to empty this mirror and copy it again; back "
+    "it up first if the source is at risk"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,7 +49,7 @@ class MirrorTopicStatus:
     partitions: int = 0
     lag_s: float | None = None
     """The mirror's lag in seconds: a failover now would keep all records that the source had this long ago.
-    None if that is not known yet, or if the topic is not a mirror.
+    None if that is not known, or if the topic is not a mirror.
     """
     lag_records: int | None = None
     """The number of offsets by which the mirror was behind when the link last reported; None if unknown."""
@@ -48,6 +63,8 @@ class MirrorTopicStatus:
     """The errors of partitions that are not being copied, by partition number."""
     unmapped_settings: tuple[str, ...] = ()
     """The settings of a Kafka topic that have no counterpart in Streamkeep, as NAME=VALUE."""
+    skipped_offsets: int = 0
+    """The number of offsets that were left out at an operator's request, with `start` or with a skip."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,10 +89,12 @@ class MirrorStatus:
 
     @property
     def lag_s(self) -> float | None:
-        """The greatest lag among the link's topics, or None if none has a lag yet. A failover would lose at
-        most this many seconds of their writes.
+        """The greatest lag among the link's topics, or None if the lag of any is unknown. A failover would
+        lose at most this many seconds of their writes.
         """
-        return max((each.lag_s for each in self.topics if each.lag_s is not None), default=None)
+        lags = [each.lag_s for each in self.topics if each.state not in _WITHOUT_LAG]
+        known = [each for each in lags if each is not None]
+        return max(known, default=None) if len(known) == len(lags) else None
 
     @property
     def state(self) -> str:
@@ -104,7 +123,7 @@ def topic_status(
     status = StoredTopicStatus(topic=name, state=plan.state, detail=plan.detail)
     status.unmapped_settings.extend(plan.source.unmapped_settings if plan.source is not None else ())
     if plan.state is State.PROMOTED and is_growing:
-        status.state, status.detail = State.SOURCE_GROWING, "producers still write to the old source"
+        status.state, status.detail = State.SOURCE_GROWING, _GROWING
     if plan.state is not State.COPYING or plan.mirror is None:
         return status
     found = (progress.get(TopicPartition(name, number)) for number in range(len(plan.mirror.partitions)))
@@ -113,10 +132,13 @@ def topic_status(
         status.cuts += each.checkpoint.cuts
         status.holes += each.checkpoint.holes
         status.lost_offsets += each.checkpoint.lost_offsets
+        status.skipped_offsets += each.checkpoint.skipped_offsets
     errors = {number: each.checkpoint.error for number, each in known.items() if each.checkpoint.error}
     if errors:
         status.state, status.detail = State.STOPPED, f"{len(errors)} of its partitions cannot be copied"
         status.stopped.update(dict(islice(errors.items(), MAX_STOPPED)))
+    if plan.source is not None and plan.source.is_frozen:
+        status.state, status.detail = State.SOURCE_FROZEN, _FROZEN
     if source_point is not None and known.keys() >= set(range(len(source_point.partitions))):
         status.lag_records = sum(
             max(0, point.end_offset - max(point.log_start_offset, known[number].end_offset))
@@ -140,29 +162,71 @@ def link_status(
         topics=tuple(
             _topic(each, stored.get(each), topics.get(each), state, now_ms) for each in sorted(names)
         ),
-        errors=tuple(state.status.errors),
+        errors=(*state.status.errors, *hidden_groups_errors(state, topics.values())),
         active_groups=tuple(state.status.active_groups),
     )
+
+
+def hidden_groups_errors(state: LinkState, topics: Iterable[TopicInfo]) -> list[str]:
+    """Return a message if the latest restore point lacks groups that the link could not read."""
+    stored = (state.point_of(each) for each in topics if each.mirror.state in MIRROR_STATES)
+    latest = max(filter(None, stored), key=lambda each: each.asked_ms, default=None)
+    if latest is None or not latest.point.hidden_groups:
+        return []
+    return [
+        f"cannot copy the offsets of {latest.point.hidden_groups} of the source's groups, because the link's "
+        "user may not describe them: grant that, or leave them out of the link file's `groups`"
+    ]
 
 
 def _topic(
     name: str, stored: StoredTopicStatus | None, topic: TopicInfo | None, state: LinkState, now_ms: int
 ) -> MirrorTopicStatus:
     stored = _current(stored or StoredTopicStatus(), topic)
-    point = state.point_of(topic) if topic is not None and topic.mirror.state in MIRROR_STATES else None
-    return MirrorTopicStatus(
+    status = MirrorTopicStatus(
         topic=name,
         state=stored.state,
         detail=stored.detail,
         partitions=len(topic.partitions) if topic is not None else 0,
-        lag_s=None if point is None else _age_s(point.asked_ms, now_ms),
         lag_records=stored.lag_records if stored.HasField("lag_records") else None,
         holes=stored.holes,
         lost_offsets=stored.lost_offsets,
         cuts=stored.cuts,
         stopped=dict(sorted(stored.stopped.items())),
         unmapped_settings=tuple(stored.unmapped_settings),
+        skipped_offsets=stored.skipped_offsets,
     )
+    if topic is None or topic.mirror.state not in MIRROR_STATES:
+        return status
+    if state.control_of(topic).is_paused and status.state != State.PROMOTING:
+        status = replace(status, state=State.PAUSED.value, detail=_PAUSED, lag_records=None, stopped={})
+    point = state.point_of(topic)
+    if point is None:
+        return status
+    skipped = status.skipped_offsets + sum(left_out(point, topic).values())
+    return _with_lag(replace(status, skipped_offsets=skipped), point, topic, now_ms)
+
+
+def _with_lag(
+    status: MirrorTopicStatus, point: StoredPoint, mirror: TopicInfo, now_ms: int
+) -> MirrorTopicStatus:
+    """Return `status` with the age of `point`, unless that says nothing about what a failover would keep."""
+    if voided := voided_partitions(point, mirror):
+        if status.state != State.COPYING:
+            return replace(status, lag_records=None)
+        detail = (
+            f"{len(voided)} of its partitions were cut, and lack older records until they are copied again"
+        )
+        return replace(status, state=State.RECOPYING.value, detail=detail, lag_records=None)
+    if point.is_from_mirror:
+        return replace(status, detail=status.detail or _RELAYED, lag_records=None)
+    lag_s, settings = _age_s(point.asked_ms, now_ms), settings_in(mirror)
+    is_expiring = is_compacted(settings) and lag_s > max(
+        _USUAL_LAG_S, int(settings["delete_retention_ms"]) / 1_000
+    )
+    if is_expiring and status.state in (State.COPYING, State.PAUSED, State.UNSELECTED):
+        status = replace(status, detail="; ".join(filter(None, (status.detail, _EXPIRING))))
+    return replace(status, lag_s=lag_s)
 
 
 def _current(stored: StoredTopicStatus, topic: TopicInfo | None) -> StoredTopicStatus:
@@ -171,11 +235,10 @@ def _current(stored: StoredTopicStatus, topic: TopicInfo | None) -> StoredTopicS
     """
     if topic is None:
         return stored
-    possible: tuple[State, ...] = (State.COPYING, State.STOPPED, State.SOURCE_GONE, State.UNSELECTED)
     if topic.mirror.state == TOPIC_PROMOTING:
-        possible = (State.PROMOTING,)
-    elif topic.mirror.state not in MIRROR_STATES:
-        possible = (State.PROMOTED, State.SOURCE_GROWING)
+        return StoredTopicStatus(state=State.PROMOTING, detail=PROMOTING_DETAIL)
+    is_mirror = topic.mirror.state in MIRROR_STATES
+    possible = _OF_MIRRORS if is_mirror else (State.PROMOTED, State.SOURCE_GROWING)
     return stored if stored.state in possible else StoredTopicStatus(state=possible[0])
 
 

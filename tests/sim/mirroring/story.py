@@ -218,7 +218,8 @@ async def fail_over_and_back(world):
     old, watch, note = world.ledger.terms[-1], world.watch, world.simulation.note
     struck = await strike(world)
     status = await world.patiently(partial(status_of, world))
-    horizon_s = world.now_s() - max(each.lag_s for each in status.values()) - 0.002
+    lags_s = [each.lag_s for each in status.values() if each.lag_s is not None]  # The others need a warning.
+    horizon_s = world.now_s() - max(lags_s) - 0.002
     watch.allows_two_writable = True
     reports = await operate_in_trouble(
         world, "failover", lambda _, destination: failover(destination, world.config.name), world.destination

@@ -106,7 +106,7 @@ async def _take_restore_point(
 ) -> TakeRestorePointResponse:
     """Authorize and run a request for a consistent snapshot of log end offsets and group offsets.
 
-    The response omits groups that the caller may not describe.
+    The response omits groups that the caller may not describe, and says how many there are.
     """
     require(caller.check(CLUSTER_ACTION, CLUSTER))
     check_count(len(request.topic_ids))
@@ -115,7 +115,9 @@ async def _take_restore_point(
             return TakeRestorePointResponse(error=to_proto(refusal))
     response: TakeRestorePointResponse = await proceed(request)
     if response.HasField("point"):
-        await keep_visible(response.point.groups, lambda each: caller.may(DESCRIBE, GROUP, each.group))
+        point, matching = response.point, len(response.point.groups)
+        await keep_visible(point.groups, lambda each: caller.may(DESCRIBE, GROUP, each.group))
+        point.hidden_groups = matching - len(point.groups)
     return response
 
 

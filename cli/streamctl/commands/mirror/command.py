@@ -1,4 +1,4 @@
-"""`streamctl mirror run|list|status|delete`: manage mirror links, which copy topics between clusters."""
+"""`streamctl mirror run|list|status|pause|resume|skip|delete`: manage the links between clusters."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def status(invocation: Invocation, /, *, name: str, max_lag_s: float | None, wat
     """Show a mirror link's topics, lag and errors. Connect to the cluster that the link copies to.
 
     Records older than LAG have all been copied, and would survive a failover. LAG keeps growing while the
-    link is stopped.
+    link is stopped. An empty LAG is unknown: records of any age may be missing.
 
     HOLES counts how often the source deleted records before they were copied. CUTS counts how often a mirror
     topic was truncated or had to start over.
@@ -117,11 +117,84 @@ def _check_health(link: MirrorStatus, max_lag_s: float) -> None:
     for topic in (each for each in link.topics if each.state == "copying"):
         if topic.lag_s is None:
             raise CommandError(
-                f"topic {topic.topic} has no complete restore point yet; wait for the link to catch up",
+                f"topic {topic.topic}: {topic.detail}"
+                if topic.detail
+                else f"topic {topic.topic} has no complete restore point yet; wait for the link to catch up",
                 ExitCode.UNHEALTHY,
             )
         if topic.lag_s > max_lag_s:
             raise CommandError(f"topic {topic.topic} lags by {topic.lag_s:.1f} s", ExitCode.UNHEALTHY)
+
+
+@mirror.command()
+@click.argument("name")
+@click.argument("topics", nargs=-1, required=True, metavar="TOPIC...")
+@cluster_options
+@pass_invocation
+def pause(invocation: Invocation, /, *, name: str, topics: tuple[str, ...]) -> None:
+    """Stop copying some topics of a link. Connect to the cluster that the link copies to.
+
+    Their lag grows and the link counts as degraded, but they no longer hold up its other topics. Resume them
+    before the source's retention deletes what they have missed.
+    """
+    from streamctl.connection import ask
+
+    check_name(name)
+    _show_changed(
+        invocation, name, ask(invocation, lambda cluster: cluster.admin.pause_mirror(name, topics)), "paused"
+    )
+
+
+@mirror.command()
+@click.argument("name")
+@click.argument("topics", nargs=-1, required=True, metavar="TOPIC...")
+@cluster_options
+@pass_invocation
+def resume(invocation: Invocation, /, *, name: str, topics: tuple[str, ...]) -> None:
+    """Copy paused topics of a link again. Connect to the cluster that the link copies to."""
+    from streamctl.connection import ask
+
+    check_name(name)
+    _show_changed(
+        invocation,
+        name,
+        ask(invocation, lambda cluster: cluster.admin.resume_mirror(name, topics)),
+        "resumed",
+    )
+
+
+def _show_changed(invocation: Invocation, name: str, topics: list[str], verb: str) -> None:
+    if invocation.is_data:
+        emit(invocation, {"name": name, "topics": topics})
+    else:
+        note(f"{verb} {', '.join(topics)}" if topics else "nothing to do")
+
+
+@mirror.command()
+@click.argument("name")
+@click.argument("topic")
+@click.option("--partition", type=click.IntRange(0, 2**31 - 1), required=True, help="The stopped partition.")
+@click.option(
+    "--offset", type=click.IntRange(0, 2**62), required=True, help="The offset that the status names."
+)
+@yes_option
+@cluster_options
+@pass_invocation
+def skip(invocation: Invocation, /, *, name: str, topic: str, partition: int, offset: int, yes: bool) -> None:
+    """Leave out a Kafka record that a link cannot copy. Connect to the cluster that the link copies to.
+
+    The mirror never gets that record. The link's status counts it, and a switchover warns of it.
+    """
+    from streamctl.connection import ask
+
+    check_name(name)
+    record = f"the record at offset {offset} of {topic}-{partition}"
+    confirm_change(invocation, f"Leave {record} out of the mirror for good?", yes=yes)
+    ask(invocation, lambda cluster: cluster.admin.skip_mirror_record(name, topic, partition, offset))
+    if invocation.is_data:
+        emit(invocation, {"name": name, "topic": topic, "partition": partition, "offset": offset})
+    else:
+        note(f"the link will skip {record}")
 
 
 @mirror.command()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from streamctl.commands.mirror.changes import Change
 from streamctl.commands.mirror.links import connected_to, link_options, load_link
 from streamctl.contexts.danger import confirm_change
 from streamctl.errors import CommandError, ExitCode
@@ -20,13 +21,13 @@ from streamctl.invocation import (
     usage_errors,
     yes_option,
 )
-from streamctl.reports.table import Cell, Table
+from streamctl.reports.table import Table
 from streamctl.text import counted, seconds_text
 from streamctl.ui.output import confirm, emit, note
 
 if TYPE_CHECKING:
     from streamkeep import Admin
-    from streamkeep.mirror import LinkConfig
+    from streamkeep.mirror import Endpoint, LinkConfig
     from streamkeep.mirror.operations.drill import DrillReport
     from streamkeep.mirror.operations.plans import Report
 
@@ -55,6 +56,7 @@ def switchover(
     reverse: bool,
     cancel: bool,
     force: bool,
+    dry_run: bool,
     yes: bool,
     **options: Any,
 ) -> None:
@@ -71,18 +73,31 @@ def switchover(
         raise click.UsageError("--force only applies to --cancel")
     if cancel:
         _check_not_kafka(config, "--cancel")
-        _confirm(invocation, config, f"Make the frozen topics of {config.source} writable?", options, yes=yes)
-        report = _run(
-            invocation, config, lambda admin: admin.cancel_switchover(config, force=force, **options)
-        )
-        _show(invocation, config.name, report, f"writable in {config.source}", options)
+        _cancellation(invocation, config, options, force=force, yes=yes).run(dry_run=dry_run, yes=yes)
         return
-    question = f"Move the writers from {config.source} to {config.destination}?"
-    _confirm(invocation, config, question, options, yes=yes)
-    report = _run(invocation, config, lambda admin: admin.switchover(config, progress=note, **options))
-    _show(invocation, config.name, report, f"writable in {config.destination}", options)
-    if report.topics and not options["dry_run"] and not config.source.is_kafka:
+    report = _change(
+        invocation,
+        config,
+        lambda admin, dry_run: admin.switchover(config, dry_run=dry_run, progress=note, **options),
+        question=f"Move the writers from {config.source} to {config.destination}?",
+        outcome=f"writable in {config.destination}",
+        yes=yes,
+    ).run(dry_run=dry_run, yes=yes)
+    if report.topics and not dry_run and not config.source.is_kafka:
         note(f"next: restart the clients there, and run the link {_direction(is_reversed=not reverse)}")
+
+
+def _cancellation(
+    invocation: Invocation, config: LinkConfig, options: dict[str, Any], *, force: bool, yes: bool
+) -> Change:
+    return _change(
+        invocation,
+        config,
+        lambda admin, dry_run: admin.cancel_switchover(config, force=force, dry_run=dry_run, **options),
+        question=f"Make the frozen topics of {config.source} writable?",
+        outcome=f"writable in {config.source}",
+        yes=yes,
+    )
 
 
 @click.command()
@@ -94,14 +109,14 @@ def switchover(
     default=10_000_000,
     show_default=True,
     metavar="OFFSETS",
-    help="Leave this many offsets unused, so that new records do not reuse the offsets of lost ones.",
+    help="Leave at least this many offsets unused, so that new records do not reuse those of lost ones.",
 )
 @click.option("--keep-all", is_flag=True, help="Truncate nothing, even if transactions are incomplete.")
 @dry_run_option
 @yes_option
 @cluster_options
 @pass_invocation
-def failover(invocation: Invocation, /, *, name: str, yes: bool, **options: Any) -> None:
+def failover(invocation: Invocation, /, *, name: str, dry_run: bool, yes: bool, **options: Any) -> None:
     """Make a link's mirrors writable after the loss of its source. Connect to the link's destination.
 
     Records that the link had not copied are lost until a failback. Transactions and group offsets are rolled
@@ -110,35 +125,59 @@ def failover(invocation: Invocation, /, *, name: str, yes: bool, **options: Any)
     it. If the command is interrupted, run it again.
     """
     from streamctl.connection import ask
+    from streamkeep.mirror.operations.unfinished import states_in, unfinished
 
     check_name(name)
-    if not options["dry_run"]:
-        confirm_change(invocation, f"Stop mirroring link {name}, and make its topics writable here?", yes=yes)
-    report = ask(invocation, lambda cluster: cluster.admin.failover(name, progress=note, **options))
-    _show(invocation, name, report, "writable", options)
+    question = f"Stop mirroring link {name}, and make its topics writable here?"
+    Change(
+        invocation=invocation,
+        link=name,
+        outcome="writable",
+        operate=lambda dry_run: ask(
+            invocation,
+            lambda cluster: cluster.admin.failover(name, dry_run=dry_run, progress=note, **options),
+        ),
+        confirm=lambda: confirm_change(invocation, question, yes=yes),
+        left_halfway=lambda: unfinished({}, ask(invocation, lambda cluster: states_in(cluster.client, name))),
+    ).run(dry_run=dry_run, yes=yes)
 
 
 @click.command()
 @link_options
 @topic_option
+@click.option(
+    "--keep-source", is_flag=True, help="Undo the failover: truncate the destination, not the source."
+)
 @dry_run_option
 @yes_option
 @pass_invocation
-def failback(invocation: Invocation, /, *, file: Path, reverse: bool, yes: bool, **options: Any) -> None:
+def failback(
+    invocation: Invocation, /, *, file: Path, reverse: bool, dry_run: bool, yes: bool, **options: Any
+) -> None:
     """After a failover, turn the recovered source's topics into mirrors of the destination's.
 
     Committed records that only the source has are saved there in TOPIC.diverged, and then truncated.
     Afterwards, run the link with --reverse; `switchover --reverse` then moves the writers back to the source.
     If the command is interrupted, run it again.
+
+    If the clients still use the source, as after a failover by mistake, add --keep-source.
     """
     config = load_link(invocation, file, reverse=reverse)
     _check_not_kafka(config, "a failback")
-    question = f"Truncate the topics of {config.source}, and make them mirrors of {config.destination}?"
-    _confirm(invocation, config, question, options, yes=yes)
-    report = _run(invocation, config, lambda admin: admin.failback(config, progress=note, **options))
-    _show(invocation, config.name, report, f"read-only in {config.source}", options)
-    if report.topics and not options["dry_run"]:
-        note(f"next: run the link {_direction(is_reversed=not reverse)}")
+    old, live = (
+        (config.destination, config.source) if options["keep_source"] else (config.source, config.destination)
+    )
+    report = _change(
+        invocation,
+        config,
+        lambda admin, dry_run: admin.failback(config, dry_run=dry_run, progress=note, **options),
+        question=f"Truncate the topics of {old}, and make them mirrors of {live}?",
+        outcome=f"read-only in {old}",
+        yes=yes,
+        closes=old,
+    ).run(dry_run=dry_run, yes=yes)
+    if report.topics and not dry_run:
+        note(f"next: run the link {_direction(is_reversed=reverse == options['keep_source'])}")
 
 
 @click.command()
@@ -167,7 +206,10 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
             "before you rely on a failover",
             ExitCode.UNHEALTHY,
         )
-    note("the drill has passed")
+    note(
+        "the drill has passed"
+        + (f", with {counted(len(report.warnings), 'warning')}" if report.warnings else "")
+    )
 
 
 def _run(invocation: Invocation, config: LinkConfig, work: Callable[[Admin], Awaitable[T]]) -> T:
@@ -199,79 +241,59 @@ def _check_not_kafka(config: LinkConfig, what: str) -> None:
         raise click.UsageError(f"{what} needs a Streamkeep source, and {config.source} is a Kafka cluster")
 
 
-def _confirm(
-    invocation: Invocation, config: LinkConfig, question: str, options: dict[str, Any], *, yes: bool
-) -> None:
-    """Ask the user to confirm a change to the mirror link's source cluster.
+def _change(
+    invocation: Invocation,
+    config: LinkConfig,
+    operation: Callable[[Admin, bool], Awaitable[Report]],
+    *,
+    question: str,
+    outcome: str,
+    yes: bool,
+    closes: Endpoint | None = None,
+) -> Change:
+    """Return the command that runs `operation(admin, dry_run)` with a link's two clusters.
 
-    If that cluster's context is marked as dangerous, the user must type its name.
+    If the context of the cluster that it `closes` (default: the source) is marked as dangerous, the user must
+    type its name.
     """
-    if options["dry_run"]:
-        return
-    if config.source.context:
-        confirm_change(
-            replace(invocation, context=config.source.context, given={"context"}), question, yes=yes
-        )
-    else:
-        confirm(question, yes=yes)
+    context = (closes or config.source).context
+
+    def ask() -> None:
+        if context:
+            confirm_change(replace(invocation, context=context, given={"context"}), question, yes=yes)
+        else:
+            confirm(question, yes=yes)
+
+    return Change(
+        invocation=invocation,
+        link=config.name,
+        outcome=outcome,
+        operate=lambda dry_run: _run(invocation, config, lambda admin: operation(admin, dry_run)),
+        confirm=ask,
+        left_halfway=lambda: _left_halfway(invocation, config),
+    )
+
+
+def _left_halfway(invocation: Invocation, config: LinkConfig) -> list[str]:
+    import asyncio
+
+    from streamctl.ui.interrupts import run
+    from streamkeep.mirror.operations.unfinished import States, states_in, unfinished
+
+    async def states(endpoint: Endpoint) -> States | None:
+        if endpoint.is_kafka:
+            return {}
+        async with connected_to(invocation, endpoint) as client:
+            return await states_in(client, config.name)
+
+    async def look() -> list[str]:
+        return unfinished(*await asyncio.gather(states(config.source), states(config.destination)))
+
+    return run(look())
 
 
 def _direction(*, is_reversed: bool) -> str:
     return "with --reverse" if is_reversed else "without --reverse"
-
-
-def _show(invocation: Invocation, name: str, report: Report, outcome: str, options: dict[str, Any]) -> None:
-    """Print the report of a switchover, failover or failback.
-
-    `outcome` describes the new state of the changed topics, such as "writable".
-    """
-    from streamctl.formats.batch_text import moment
-
-    dry_run = options["dry_run"]
-    if invocation.is_data or report.partitions:
-        emit(invocation, _report_fields(name, report, dry_run=dry_run), _topics_table(report))
-    if report.point_time_ms is not None:
-        note(f"restore point: {moment(report.point_time_ms)}")
-    if report.groups:
-        note(f"{'would set' if dry_run else 'set'} the offsets of {counted(len(report.groups), 'group')}")
-    if report.active_groups:
-        note(f"warning: groups with members keep their offsets: {', '.join(report.active_groups)}")
-    for warning in report.warnings:
-        note(f"warning: {warning}")
-    if report.pause_ms is not None:
-        note(f"writers were paused for {seconds_text(report.pause_ms / 1_000)}")
-    if report.topics:
-        note(f"{counted(len(report.topics), 'topic')} {'would be' if dry_run else 'now'} {outcome}")
-    else:
-        note("nothing to do" + (f": already {outcome}" if report.unchanged_topics else ""))
-
-
-def _report_fields(name: str, report: Report, *, dry_run: bool) -> dict[str, object]:
-    partitions = [
-        {
-            "topic": each.topic_partition.topic,
-            "partition": each.topic_partition.partition,
-            "end_offset": each.end_offset,
-            "kept_offset": each.kept_offset,
-            "saved_records": each.saved_records,
-        }
-        for each in report.partitions
-    ]
-    return {
-        "name": name,
-        "dry_run": dry_run,
-        **asdict(replace(report, partitions=[])),
-        "partitions": partitions,
-    }
-
-
-def _topics_table(report: Report) -> Table:
-    totals: dict[str, list[int]] = {}
-    for each in report.partitions:
-        row = totals.setdefault(each.topic_partition.topic, [0, 0, 0])
-        row[:] = row[0] + 1, row[1] + each.end_offset - each.kept_offset, row[2] + each.saved_records
-    rows: list[list[Cell]] = [[topic, *row] for topic, row in sorted(totals.items())]
-    return Table(("TOPIC", "PARTITIONS", "CUT-OFFSETS", "SAVED-RECORDS"), rows)
 
 
 def _drill_table(report: DrillReport) -> Table:

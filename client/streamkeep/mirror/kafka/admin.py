@@ -150,6 +150,11 @@ class KafkaAdmin:
     async def log_starts(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
         return await self._offsets(partitions, _EARLIEST, kafka.IsolationLevel.READ_UNCOMMITTED)
 
+    async def offset_at(self, partition: TopicPartition, time_ms: int) -> int:
+        """Return the offset of the first record at or after a time, or -1 if there is none."""
+        spec = OffsetSpec.for_timestamp(time_ms)
+        return (await self._offsets([partition], spec, kafka.IsolationLevel.READ_UNCOMMITTED))[partition]
+
     async def stable_offsets(self, partitions: Collection[TopicPartition]) -> dict[TopicPartition, int]:
         return await self._offsets(partitions, _LATEST, kafka.IsolationLevel.READ_COMMITTED)
 

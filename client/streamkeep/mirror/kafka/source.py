@@ -156,6 +156,10 @@ class KafkaSource:
     async def log_start_of(self, partition: TopicPartition) -> int:
         return (await self._admin.log_starts([partition]))[partition]
 
+    async def offset_at(self, partition: SourcePartition, time_ms: int) -> int | None:
+        offset = await self._admin.offset_at(partition.topic_partition, time_ms)
+        return None if offset < 0 else offset
+
     async def epoch_end(self, partition: SourcePartition, epoch: int) -> tuple[int, int]:  # noqa: ARG002
         """Return `epoch` and an unreachably high end offset. A Kafka partition is treated as having a single
         leader epoch that never ends.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import aclosing
 from hashlib import blake2b
 from typing import Final
@@ -10,15 +10,19 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.diverged import LogReader
 from streamkeep.mirror.operations.plans import listed
-from streamkeep.mirror.operations.steps import POLL_S, StoredPoints, admin_of, groups_with_members, offsets_of
+from streamkeep.mirror.operations.steps import POLL_S, admin_of, groups_with_members, offsets_of
+from streamkeep.mirror.planning import acls_of_link
+from streamkeep.mirror.points import first_offsets
+from streamkeep.mirror.source import Source, SourceTopic
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownGroupError
 from streamkeep_common.mirroring import LOCAL_SETTINGS, state_name
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR
-from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_WRITABLE
+from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, PartitionPoint, RestorePoint
 
 GROUP_DELAY_S: Final = 5.0
 """How long a check waits for consumer group offsets to be copied to the destination cluster."""
@@ -36,8 +40,9 @@ def topic_problem(link: str, source: TopicInfo | None, mirror: TopicInfo | None)
         return "exists only in the destination cluster"
     if mirror is None or mirror.mirror.link != link:
         return "has no mirror in the destination cluster"
-    if mirror.mirror.state != TOPIC_MIRROR:
-        return f"is in the state {state_name(mirror.mirror.state)} in the destination cluster"
+    for side, topic, expected in (("destination", mirror, TOPIC_MIRROR), ("source", source, TOPIC_WRITABLE)):
+        if topic.mirror.state != expected:
+            return f"is in the state {state_name(topic.mirror.state)} in the {side} cluster"
     if mirror.mirror.peer_topic_id != source.topic_id:
         return "was deleted and created again in the source cluster"
     if len(source.partitions) != len(mirror.partitions):
@@ -70,6 +75,7 @@ async def has_same_records(
     compare = _has_same_values if "compact" in policy else _has_same_batches
     for attempts_left in reversed(range(_ATTEMPTS)):
         start = (await offsets_of(source.client, [partition], "earliest"))[partition]
+        start = max(start, first_offsets(topic).get(partition.partition, 0))
         copied_start = (await offsets_of(destination.client, [partition], "earliest"))[partition]
         try:
             # A mirror's log start follows the source's, so a higher one means that records are missing.
@@ -133,23 +139,25 @@ async def _last_values(
 
 
 async def group_problems(
-    destination: Client, mirrors: Sequence[TopicInfo], stored: StoredPoints
+    config: LinkConfig, source: Source, destination: Client, topics: Collection[SourceTopic]
 ) -> list[str]:
-    """Return a message for each consumer group whose offsets are not being copied to the destination.
-    `stored` supplies the source's offsets to compare with.
-    """
+    """Return a message for each group or work queue whose state in the destination is not the source's."""
     # A group is reported if it has members in the destination, or does not catch up in GROUP_DELAY_S.
-    first = _stored_offsets(mirrors, stored)
+    point = await source.take_point(topics)
+    first = _offsets_in(point, config)
     groups = sorted({group for group, _ in first})
     active = await groups_with_members(destination, groups)
     behind = [each for each in first if each[0] not in active]
+    queues = [each for each in point.groups if each.HasField("queue_state") and each.group in groups]
     deadline_s = destination.clock.monotonic() + GROUP_DELAY_S
-    while behind and destination.clock.monotonic() < deadline_s:
-        await destination.clock.sleep(4 * POLL_S)
+    while (behind or queues) and destination.clock.monotonic() < deadline_s:
+        await destination.clock.sleep(10 * POLL_S)
         found = await _committed_offsets(destination, groups)
-        await stored.read()
-        latest = _stored_offsets(mirrors, stored)
+        latest = _offsets_in(await source.take_point(topics), config)
         behind = [each for each in behind if not _is_between(found.get(each), first[each], latest.get(each))]
+        queues = [
+            each for each in queues if each.group not in active and await _queue_differs(destination, each)
+        ]
     problems = [
         f"group {each} has members in the destination cluster, so its offsets are not copied"
         for each in active
@@ -157,6 +165,13 @@ async def group_problems(
     for group in sorted({group for group, _ in behind}):
         partitions = listed(partition for name, partition in behind if name == group)
         problems.append(f"group {group} does not have the restore point's offsets in {partitions}")
+    problems += (
+        f"queue {each.group} is missing, or differs in its pause or its dead letters" for each in queues
+    )
+    if point.hidden_groups:
+        problems.append(
+            f"{point.hidden_groups} of the source's groups cannot be compared: you may not describe them"
+        )
     return problems
 
 
@@ -164,15 +179,23 @@ def _is_between(found: int | None, first: int, latest: int | None) -> bool:
     return latest is None or (found is not None and min(first, latest) <= found <= max(first, latest))
 
 
-def _stored_offsets(mirrors: Sequence[TopicInfo], stored: StoredPoints) -> GroupOffsets:
-    points = [each.point for each in map(stored.state.point_of, mirrors) if each is not None]
+def _offsets_in(point: RestorePoint, config: LinkConfig) -> GroupOffsets:
     return {
         (group.group, TopicPartition(topic.topic, each.partition)): each.offset
-        for point in points
         for group in point.groups
+        if config.selects_group(group.group)
         for topic in group.topics
         for each in topic.partitions
     }
+
+
+async def _queue_differs(destination: Client, original: GroupPoint) -> bool:
+    try:
+        copy = await admin_of(destination).describe_queue(original.group)
+    except UnknownGroupError:
+        return True
+    state = original.queue_state
+    return copy.is_paused != state.is_paused or copy.redrive_offset < state.redrive_offset
 
 
 async def _committed_offsets(client: Client, groups: Collection[str]) -> GroupOffsets:
@@ -185,9 +208,26 @@ async def _committed_offsets(client: Client, groups: Collection[str]) -> GroupOf
     return found
 
 
-async def missing_users(source: Client, destination: Client) -> list[str]:
-    """Return the source's users that have ACLs in the destination cluster, but no password there."""
+async def missing_users(config: LinkConfig, source: Client, destination: Client) -> list[str]:
+    """Return the source's users that have no password in the destination cluster. A user whose ACLs are all
+    for other topics and groups than the link's is left out.
+    """
     there, here = admin_of(source), admin_of(destination)
-    principals = {each.principal for each in await here.list_acls()}
+    acls = await there.list_acls()
+    concerned = {each.principal for each in (*acls_of_link(config, acls), *await here.list_acls())}
+    unrelated = set() if "User:*" in concerned else {each.principal for each in acls} - concerned
     missing = set(await there.list_users()).difference(await here.list_users())
-    return sorted(each for each in missing if f"User:{each}" in principals)
+    return sorted(each for each in missing if f"User:{each}" not in unrelated)
+
+
+async def acl_problems(config: LinkConfig, source: Client, destination: Client) -> list[str]:
+    """Return messages about the ACLs for the link's topics and groups that only one of the clusters has."""
+    deadline_s = destination.clock.monotonic() + (GROUP_DELAY_S if config.acls else 0)
+    while True:
+        theirs, ours = [
+            acls_of_link(config, await admin_of(each).list_acls()) for each in (source, destination)
+        ]
+        if theirs == ours or destination.clock.monotonic() >= deadline_s:
+            sides = (("source", theirs - ours), ("destination", ours - theirs))
+            return [f"only the {side} has these ACLs: {listed(acls)}" for side, acls in sides if acls]
+        await destination.clock.sleep(10 * POLL_S)

@@ -15,17 +15,18 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.consumer.consumer import Consumer
 from streamkeep.mirror.catalog import describe_topics, topics_of_link
-from streamkeep.mirror.cluster_source import ClusterSource
+from streamkeep.mirror.cluster_source import ClusterSource, source_topic
 from streamkeep.mirror.config import DRILL_PREFIX, LinkConfig
 from streamkeep.mirror.diverged import LogReader, diverged_topic
 from streamkeep.mirror.link import Link
-from streamkeep.mirror.operations import comparison, plans
+from streamkeep.mirror.operations import comparison, losses, plans
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.plans import MirrorOperationError, listed
 from streamkeep.mirror.operations.steps import POLL_S, Progress, StoredPoints, admin_of, for_each, silently
 from streamkeep.mirror.operations.switchover import MAX_LAG_S, switchover
 from streamkeep.mirror.state import ensure_state_topic, state_name
+from streamkeep.mirror.status import hidden_groups_errors
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import (
@@ -64,7 +65,7 @@ class DrillReport:
     failback_ms: int | None = None
     switchover_pause_ms: int | None = None
     warnings: list[str] = field(default_factory=list)
-    """A message for each check that the drill had to skip, with the reason."""
+    """A message for each check that the drill had to skip, and for each difference that may be intended."""
 
 
 async def drill(
@@ -85,12 +86,18 @@ async def drill(
     progress("comparing the two clusters")
     pairs = await _matching_topics(config, source, destination, topics, report)
     if pairs:
-        await _compare(config.name, source, destination, pairs, report)
+        await _compare(config, source, destination, pairs, report)
     try:
-        if users := await comparison.missing_users(source, destination):
-            report.findings.append(f"the destination has ACLs, but no users, for {listed(users)}")
+        if users := await comparison.missing_users(config, source, destination):
+            report.findings.append(f"the destination has no users for {listed(users)}")
+        # Without `acls`, each cluster's rules are managed separately, and may differ on purpose.
+        (report.findings if config.acls else report.warnings).extend(
+            await comparison.acl_problems(config, source, destination)
+        )
     except AuthorizationFailedError:
         report.warnings.append("users were not compared, because that needs `describe` on both clusters")
+        if config.acls:
+            report.findings.append("ACLs cannot be compared, because that needs `describe` on both clusters")
     if not dry_run:
         await _Rehearsal(config, source, destination, report, progress).run()
     return report
@@ -120,7 +127,7 @@ async def _matching_topics(
 
 
 async def _compare(
-    link: str,
+    config: LinkConfig,
     source: Client,
     destination: Client,
     pairs: Sequence[tuple[TopicInfo, TopicInfo]],
@@ -130,7 +137,7 @@ async def _compare(
     offsets. Adds any differences to `report`.
     """
     originals, mirrors = [each for each, _ in pairs], [each for _, each in pairs]
-    async with StoredPoints(destination, link) as stored:
+    async with StoredPoints(destination, config.name) as stored:
         await stored.read()
         began_s = source.clock.monotonic()
         try:
@@ -138,7 +145,11 @@ async def _compare(
             report.lag_ms = _ms_since(source, began_s)
         except MirrorOperationError as error:
             report.findings.append(error.message)
-        report.findings += await comparison.group_problems(destination, mirrors, stored)
+    report.findings += hidden_groups_errors(stored.state, mirrors)
+    report.warnings += losses.left_out_warnings(stored.state, mirrors)
+    async with aclosing(ClusterSource(source, config)) as reading:
+        topics = [source_topic(each) for each in originals]
+        report.findings += await comparison.group_problems(config, reading, destination, topics)
     partitions = plans.partitions_in(mirrors)
 
     async def matches(each: TopicPartition) -> bool | None:

@@ -7,35 +7,43 @@ stored. The old source's topics then become mirrors, truncated to the records th
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
+from google.protobuf.message import Message
+
 from streamkeep.client import Client
+from streamkeep.mirror.acls import KnownAcls, handed_over
 from streamkeep.mirror.catalog import describe_topics, topics_of_link
 from streamkeep.mirror.checkpoints import UNKNOWN_EPOCH, common_end, epoch_at
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.config import STATE_PREFIX, LinkConfig
 from streamkeep.mirror.diverged import DivergedWriter, LogReader, find_tail
 from streamkeep.mirror.group_offsets import commit_groups
-from streamkeep.mirror.operations import plans
+from streamkeep.mirror.operations import losses, plans
 from streamkeep.mirror.operations.plans import PartitionChange, Report, change_to, listed
 from streamkeep.mirror.operations.steps import (
     Progress,
     admin_of,
     apply,
+    check_may_change,
     end_transactions,
     for_each,
     freeze,
     groups_with_members,
     offsets_of,
+    open_transaction_warnings,
     silently,
+    stored_state,
     with_retries,
 )
+from streamkeep.mirror.planning import acls_of_link, is_compacted, settings_in
+from streamkeep.mirror.points import first_offsets
 from streamkeep.mirror.source import SourcePartition
-from streamkeep.mirror.state import LinkState, read_checkpoints, read_state, seed_mirrors
+from streamkeep.mirror.state import ACLS, USED, LinkState, read_checkpoints, seed_mirrors
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StreamkeepError, UnknownGroupError, UnknownTopicError
+from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, TOPIC_MIRROR, MirrorBranch, MirrorCut
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch
@@ -48,6 +56,7 @@ async def failback(
     destination: Client,
     *,
     topics: Collection[str] = (),
+    keep_source: bool = False,
     dry_run: bool = False,
     progress: Progress = silently,
 ) -> Report:
@@ -55,6 +64,9 @@ async def failback(
 
     Committed records that only `source` has are moved to its topic `<topic>.diverged`. Raises
     MirrorOperationError, and changes nothing, if the topics did not fail over from `source`.
+
+    With `keep_source`, the failover is undone instead: `destination` becomes the mirror again, and it is that
+    cluster's own records which are moved to `<topic>.diverged`.
     """
 
     async def attempt() -> Report:
@@ -63,6 +75,13 @@ async def failback(
         old = await describe_topics(
             source, lambda each: each.name in names or config.selects_topic(each.name)
         )
+        if keep_source:
+            pairs, report = plans.plan_keeping_source(old, promoted)
+            if pairs:
+                await _keep_source(
+                    config, source, destination, pairs, report, dry_run=dry_run, progress=progress
+                )
+            return report
         pairs, report = plans.plan_failback(old, promoted, is_whole_link=not topics)
         if pairs:
             await Demotion(config, source, destination, pairs, report, progress=progress).run(dry_run=dry_run)
@@ -71,17 +90,46 @@ async def failback(
     return await with_retries(source, attempt)
 
 
+async def _keep_source(
+    config: LinkConfig,
+    source: Client,
+    destination: Client,
+    pairs: Sequence[tuple[TopicInfo, TopicInfo]],
+    report: Report,
+    *,
+    dry_run: bool,
+    progress: Progress,
+) -> None:
+    """Rank the source's topics above the destination's, and then fail back in the opposite direction."""
+    promoted, kept = [each for each, _ in pairs], [each for _, each in pairs]
+    await check_may_change(destination, promoted, config.name)
+    if not dry_run:
+        changes = [
+            plans.reinstatement(
+                live, config.name, old.mirror.generation, keeps_branches=plans.left_last(live, old)
+            )
+            for old, live in pairs
+        ]
+        pairs = list(zip(promoted, await apply(source, kept, changes), strict=True))
+    demotion = Demotion(config.reversed(), destination, source, pairs, report, progress=progress)
+    await demotion.run(dry_run=dry_run)
+
+
 class _Plan(NamedTuple):
     """How to turn one partition of the original cluster into a mirror after a failover.
 
     `cut` is the truncation that the partition needs, if any. `epoch` is the other cluster's leader epoch for
     the last record that is kept. The two clusters have the same records below `common_end`.
+    `may_be_emptied` means that the reversed link may have to copy the partition again, and `was_compacted`
+    that compaction has reached the records to be saved.
     """
 
     change: PartitionChange
     cut: MirrorCut | None
     epoch: SourceEpoch
     common_end: int
+    may_be_emptied: bool
+    was_compacted: bool
 
 
 class Demotion:
@@ -106,10 +154,12 @@ class Demotion:
         self._destination = destination
         self._old = [old for old, _ in pairs]
         self._promoted = {promoted.name: promoted for _, promoted in pairs}
+        self._undone = {old.name for old, promoted in pairs if not plans.left_last(promoted, old)}
+        """The topics whose log was promoted in the cluster that is now being demoted."""
         self._branches = {
-            TopicPartition(promoted.name, each.partition): each
-            for _, promoted in pairs
-            for each in promoted.mirror.branches
+            TopicPartition(old.name, each.partition): each
+            for old, promoted in pairs
+            for each in (old if old.name in self._undone else promoted).mirror.branches
         }
         self._report = report
         self._progress = progress
@@ -119,15 +169,23 @@ class Demotion:
         that only the source has are saved, then truncated. A dry run only reports what would change.
         """
         self._report.topics = [each.name for each in self._old]
+        await check_may_change(self._source, self._old, self._config.name)
+        states = [await stored_state(each, self._config.name) for each in (self._source, self._destination)]
+        acls = await self._hand_over_acls(*states)
         if dry_run:
-            await self._rewind_groups(await self._plan(saves=False), dry_run=True)
+            self._report.warnings += await open_transaction_warnings(self._source, self._old)
+            await self._rewind_groups(await self._plan(*states, saves=False), dry_run=True)
             return
-        self._progress("turning the source's topics into mirrors")
+        self._progress(f"turning the {'destination' if self._undone else 'source'}'s topics into mirrors")
         self._old = await freeze(self._source, self._old, self._config.name, self._destination)
         if aborted := await end_transactions(self._source, self._old, self._progress):
             self._report.warnings.append(f"the open transactions of {listed(aborted)} were aborted")
-        planned = await self._plan(saves=True)
+        planned = await self._plan(*states, saves=True)
         await self._rewind_groups(planned, dry_run=False)
+        await self._demote(planned, acls | await self._used_offsets(planned, *states))
+
+    async def _demote(self, planned: Mapping[TopicPartition, _Plan], records: Mapping[str, Message]) -> None:
+        """Store what the reversed link starts from, including `records`, and make the topics mirrors."""
         cluster_id = (await admin_of(self._destination).describe_cluster()).cluster_id
         seeds, changes = {}, []
         for topic in self._old:
@@ -143,62 +201,97 @@ class Demotion:
                 mirror_version=topic.mirror.version + 1,
                 partitions=[each.epoch for each in partitions],
             )
-        await seed_mirrors(self._source, self._config.name, seeds)
+        await seed_mirrors(self._source, self._config.name, seeds, None, records)
         await apply(self._source, self._old, changes)
 
-    async def _plan(self, *, saves: bool) -> dict[TopicPartition, _Plan]:
+    async def _hand_over_acls(self, ours: LinkState, theirs: LinkState) -> dict[str, Message]:
+        """Return the record with which the reversed link takes on the ACLs that the clusters have shared."""
+        if not self._config.acls:
+            return {}
+        old, live = [
+            acls_of_link(self._config, await admin_of(each).list_acls())
+            for each in (self._source, self._destination)
+        ]
+        known = handed_over(KnownAcls.of(theirs.acls), KnownAcls.of(ours.acls), old & live)
+        revoked = (live - old) & frozenset().union(*KnownAcls.of(theirs.acls))
+        self._report.warnings += losses.revoked_acls_warnings(revoked, str(self._config.destination))
+        return {ACLS: known.stored()}
+
+    async def _used_offsets(
+        self, planned: Mapping[TopicPartition, _Plan], ours: LinkState, theirs: LinkState
+    ) -> dict[str, Message]:
+        """Return the records that keep a later failover from reusing an offset of either cluster."""
+        ends = await offsets_of(self._destination, plans.partitions_in(self._promoted.values()), "latest")
+        records: dict[str, Message] = {}
+        for topic in self._old:
+            promoted = self._promoted[topic.name]
+            live = theirs.used_offsets(promoted, [ends[each] for each in plans.partitions_in([promoted])])
+            own = [planned[each].change.end_offset for each in plans.partitions_in([topic])]
+            records[USED + topic.name] = ours.used_offsets(topic, own, live.ends)
+        return records
+
+    async def _plan(self, ours: LinkState, theirs: LinkState, *, saves: bool) -> dict[TopicPartition, _Plan]:
         """Decide where to truncate each partition. With `saves`, also copy the committed records that would
         be lost to `<topic>.diverged`.
         """
         partitions = plans.partitions_in(self._old)
-        starts = await offsets_of(self._source, partitions, "earliest")
         ends = await offsets_of(self._source, partitions, "latest")
         new_starts = await offsets_of(self._destination, partitions, "earliest")
-        checkpoints = await self._read_checkpoints()
+        starts = await offsets_of(self._source, partitions, "earliest")
+        checkpoints = await self._read_checkpoints(ours, theirs)
 
         async def plan(each: TopicPartition) -> _Plan:
-            topic, end = partitions[each], ends[each]
-            branch = self._branches.get(each, MirrorBranch())
-            asked = SourcePartition(each, topic.topic_id, "")
-            common = min(end, await _common_end(source, asked, branch, checkpoints[each]))
-            tail = await find_tail(logs, each, common, end, stable_offset=branch.stable_offset)
-            if saves:
-                await writer.save(each, tail, end, label=plans.cut_label("failback", topic))
-            # Compaction may have treated a transaction as committed that the failover has aborted.
-            stable = min(common, branch.stable_offset, tail.first_offset)
-            compacted_end = (await source.compacted_end(asked))[1] if stable < end else 0
-            kept = stable if compacted_end > stable or self._may_compact(topic) else common
-            cut = MirrorCut(partition=each.partition, offset=kept, kind=CUT_DIVERGED) if kept < end else None
-            epoch = SourceEpoch()
-            if kept < starts[each]:
-                cut = MirrorCut(partition=each.partition, offset=new_starts[each], kind=CUT_RESTART)
-            elif kept > new_starts[each] and saves:
-                epoch = await _last_epoch(new_logs, each, kept)
-            kept = starts[each] if kept < starts[each] or compacted_end > kept else kept  # an emptied log
-            return _Plan(PartitionChange(each, end, kept, tail.records), cut, epoch, common)
+            promoted, branch = self._promoted[each.topic], self._branches.get(each, MirrorBranch())
+            pair = _Pair(each, partitions[each], promoted, branch, starts[each], ends[each], new_starts[each])
+            stored = theirs.points.get(each.topic)
+            age_ms = self._source.clock.now_ms() - (0 if stored is None else stored.asked_ms)
+            return await planner.plan(pair, checkpoints[each], age_ms, is_undone=each.topic in self._undone)
 
         async with (
             aclosing(ClusterSource(self._source, self._config)) as source,
+            aclosing(ClusterSource(self._destination, self._config)) as live,
             aclosing(LogReader(self._source)) as logs,
             aclosing(LogReader(self._destination)) as new_logs,
             DivergedWriter(logs) as writer,
         ):
+            planner = _Planner(source, live, logs, new_logs, writer if saves else None)
             planned = await for_each(self._source, partitions, plan)
-        self._describe(planned)
+        self._report.partitions = [each.change for each in planned.values()]
+        self._report.warnings += self._warnings(planned, starts)
         return planned
 
-    def _may_compact(self, topic: TopicInfo) -> bool:
-        """Return whether the topic's cleanup policy includes compaction in either cluster."""
-        settings = [*topic.settings, *self._promoted[topic.name].settings]
-        return any(each.name == "cleanup_policy" and "compact" in each.value for each in settings)
-
-    def _describe(self, planned: Mapping[TopicPartition, _Plan]) -> None:
-        self._report.partitions = [each.change for each in planned.values()]
-        if recopied := [each for each, plan in planned.items() if plan.change.kept_offset < plan.common_end]:
-            self._report.warnings.append(
-                f"until the reversed link has caught up, only the destination has some records of "
+    def _warnings(
+        self, planned: Mapping[TopicPartition, _Plan], starts: Mapping[TopicPartition, int]
+    ) -> Iterator[str]:
+        live = "the source" if self._undone else "the destination"
+        recopied = [each for each, plan in planned.items() if plan.change.kept_offset < plan.common_end]
+        if recopied := [each for each in recopied if planned[each].common_end > starts[each]]:
+            yield (
+                f"until the reversed link has caught up, only {live} has some records of "
                 f"{listed(recopied)}: compaction requires copying them again"
             )
+        if emptied := [each for each, plan in planned.items() if plan.may_be_emptied]:
+            yield (
+                f"the link from {live} may empty {listed(emptied)} and copy them again, because compaction "
+                f"can drop tombstones before they are copied; until it has caught up, only {live} has them"
+            )
+        if expired := {
+            each: plan.change.expired_offsets for each, plan in planned.items() if plan.change.expired_offsets
+        }:
+            yield (
+                f"up to {sum(expired.values()):,} records of {listed(expired)} are lost and cannot be saved: "
+                f"{live} never got them, and retention or a deletion has removed them since"
+            )
+        if compacted := [each for each, plan in planned.items() if plan.was_compacted]:
+            yield (
+                f"compaction may have removed older values and tombstones from the records to be "
+                f"saved of {listed(compacted)}"
+            )
+        late = {name: first_offsets(each) for name, each in self._promoted.items()}
+        if older := [each for each in planned if starts[each] < late[each.topic].get(each.partition, 0)]:
+            yield f"the reversed link deletes the records of {listed(older)} that precede the link's `start`"
+        if self._undone and any(each.change.end_offset > each.common_end for each in planned.values()):
+            yield "the source will use offsets that the destination has used; reset the sinks that ran there"
 
     async def _rewind_groups(self, planned: Mapping[TopicPartition, _Plan], *, dry_run: bool) -> None:
         """Rewind the source's consumer groups whose committed offsets would make them skip records that will
@@ -229,7 +322,7 @@ class Demotion:
             active = await groups_with_members(self._source, groups)
         else:
             topics, timeout_s = {each.name: each for each in self._old}, self._source.request_timeout_s
-            active, refused = await commit_groups(self._source, [point], topics, timeout_s=timeout_s)
+            active, refused, *_ = await commit_groups(self._source, [point], topics, timeout_s=timeout_s)
             failed |= refused
         for group, error in sorted(failed.items()):
             if error.retriable:
@@ -240,20 +333,83 @@ class Demotion:
 
     def _first_new_offset(self, partition: TopicPartition, common_end: int) -> int:
         """Return the lowest offset at which the destination may have a record that the source lacks."""
-        if common_end < self._branches.get(partition, MirrorBranch()).offset:
+        if (
+            partition.topic in self._undone
+            or common_end < self._branches.get(partition, MirrorBranch()).offset
+        ):
             return common_end
         promotions = self._promoted[partition.topic].mirror.promotions
         return next((each.offset for each in promotions if each.partition == partition.partition), common_end)
 
-    async def _read_checkpoints(self) -> dict[TopicPartition, MirrorCheckpoint]:
+    async def _read_checkpoints(
+        self, ours: LinkState, theirs: LinkState
+    ) -> dict[TopicPartition, MirrorCheckpoint]:
         """Return each partition's last checkpoint from before the failover, which lists the leader epochs
-        that the copied records had in the source.
+        that the copied records had in the cluster that they came from.
         """
-        try:
-            state = await read_state(self._destination, self._config.name, wait=False)
-        except UnknownTopicError:
-            state = LinkState()
-        return await read_checkpoints(self._destination, self._config.name, state, self._promoted.values())
+        link = self._config.name
+        found = await read_checkpoints(self._destination, link, theirs, self._promoted.values())
+        if undone := [each for each in self._old if each.name in self._undone]:
+            found |= await read_checkpoints(self._source, link, ours, undone)
+        return found
+
+
+class _Pair(NamedTuple):
+    """A partition in the cluster that is demoted (`old`) and in the live one, with the logs' offsets."""
+
+    partition: TopicPartition
+    old: TopicInfo
+    live: TopicInfo
+    branch: MirrorBranch
+    start: int
+    end: int
+    live_start: int
+
+
+class _Planner(NamedTuple):
+    """Plans the demotion of single partitions. If there is a `writer`, it also saves their tails."""
+
+    old: ClusterSource
+    live: ClusterSource
+    logs: LogReader
+    live_logs: LogReader
+    writer: DivergedWriter | None
+
+    async def plan(self, pair: _Pair, checkpoint: MirrorCheckpoint, age_ms: int, *, is_undone: bool) -> _Plan:
+        """Plan one partition. `age_ms` is the time since the logs were last known to agree."""
+        each, topic, _, branch, start, end, live_start = pair
+        ours, theirs = (SourcePartition(each, side.topic_id, "") for side in (topic, pair.live))
+        left = (self.live, theirs) if is_undone else (self.old, ours)
+        common = min(end, await _common_end(*left, branch, checkpoint))
+        tail = await find_tail(self.logs, each, common, end, stable_offset=branch.stable_offset)
+        if self.writer is not None:
+            await self.writer.save(each, tail, end, label=plans.cut_label("failback", topic))
+        # Compaction may have treated a transaction as committed that the failover has aborted.
+        stable = min(common, branch.stable_offset, tail.first_offset)
+        compacted_end = (await self.old.compacted_end(ours))[1] if stable < end else 0
+        may_compact = any(is_compacted(settings_in(side)) for side in (topic, pair.live))
+        kept = stable if compacted_end > stable or may_compact else common
+        cut = MirrorCut(partition=each.partition, offset=kept, kind=CUT_DIVERGED) if kept < end else None
+        epoch = SourceEpoch()
+        if kept < start:
+            cut = MirrorCut(partition=each.partition, offset=live_start, kind=CUT_RESTART)
+        elif kept > live_start and self.writer is not None:
+            epoch = await _last_epoch(self.live_logs, each, kept)
+        kept = start if kept < start or compacted_end > kept else kept  # an emptied log
+        may_be_emptied = may_compact and kept > start and await self._may_drop_tombstones(pair, kept, age_ms)
+        expired = max(0, start - (min(common, branch.stable_offset) if tail.lacks_beginning else common))
+        change = PartitionChange(each, end, kept, tail.records, expired)
+        return _Plan(change, cut, epoch, common, may_be_emptied, compacted_end > common)
+
+    async def _may_drop_tombstones(self, pair: _Pair, kept: int, age_ms: int) -> bool:
+        """Return whether the live cluster may have dropped a tombstone or marker after `kept`."""
+        _, compacted_end = await self.live.compacted_end(
+            SourcePartition(pair.partition, pair.live.topic_id, "")
+        )
+        if compacted_end > kept:
+            return True
+        ends = await offsets_of(self.live_logs.client, [pair.partition], "latest")
+        return ends[pair.partition] > kept and 2 * age_ms > int(settings_in(pair.live)["delete_retention_ms"])
 
 
 async def _common_end(

@@ -24,8 +24,8 @@ from streamkeep.mirror.catalog import topics_of_link
 from streamkeep.mirror.checkpoints import epoch_at
 from streamkeep.mirror.config import check_link_name
 from streamkeep.mirror.diverged import DivergedWriter, LogReader, find_tail, is_commit_marker
-from streamkeep.mirror.group_offsets import commit_groups
-from streamkeep.mirror.operations import plans
+from streamkeep.mirror.operations import losses, plans
+from streamkeep.mirror.operations.groups import move_groups
 from streamkeep.mirror.operations.plans import (
     MirrorOperationError,
     PartitionChange,
@@ -38,14 +38,14 @@ from streamkeep.mirror.operations.steps import (
     Progress,
     apply,
     for_each,
-    groups_with_members,
     offsets_of,
     silently,
+    stored_state,
     with_retries,
 )
-from streamkeep.mirror.state import LinkState, read_checkpoints, read_state, state_writer
+from streamkeep.mirror.state import USED, LinkState, read_checkpoints, read_state, state_writer, store
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError, UnknownTopicError
+from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
 from streamkeep_common.records.frame import COMPACTED
 from streamkeep_common.retry import is_retriable
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
@@ -57,7 +57,7 @@ from streamkeep_proto.v1.metadata_pb2 import (
     MirrorBranch,
     TopicState,
 )
-from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
+from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
 
 
 async def failover(
@@ -75,7 +75,8 @@ async def failover(
     Each partition is truncated just enough to keep only the transactions in the latest restore point (a
     consistent snapshot of the source's offsets). The committed records that this removes are saved in
     `<topic>.diverged`. `keep_all` removes nothing, and so may leave transactions incomplete. New records
-    begin `skip` offsets after the kept ones, so that they do not reuse the offsets of lost records.
+    begin at least `skip` offsets after the kept ones, and above all that either cluster is known to have
+    used, so that they do not reuse the offsets of lost records.
 
     Raises MirrorOperationError if the link is unknown, or if it has no restore point and `keep_all` is false.
     """
@@ -87,8 +88,8 @@ async def failover(
         selected = plans.select_topics(link, await topics_of_link(destination, link), topics)
         mirrors, report = plans.plan_failover(selected)
         if mirrors:
-            state = await _read_state(destination, link, is_final=False)
-            report.warnings += plans.uncopied_warnings(state, mirrors, is_whole_link=not topics)
+            state = await stored_state(destination, link)
+            report.warnings += losses.failover_warnings(state, mirrors, is_whole_link=not topics)
             report.warnings += await failover_warnings(destination, mirrors, state)
             promotion = Promotion(destination, link, report, keep_all=keep_all, progress=progress)
             await (promotion.plan(mirrors) if dry_run else promotion.run(mirrors, skip))
@@ -110,11 +111,24 @@ class _Plan(NamedTuple):
 
 
 class Promotion:
-    """Makes mirror topics writable, and records what it does in `report`."""
+    """Makes mirror topics writable, and records what it does in `report`.
+
+    A switchover passes `is_exact`, which refuses to go on if a group's offsets cannot be set.
+    """
 
     def __init__(
-        self, client: Client, link: str, report: Report, *, keep_all: bool, progress: Progress = silently
+        self,
+        client: Client,
+        link: str,
+        report: Report,
+        *,
+        keep_all: bool,
+        is_exact: bool = False,
+        progress: Progress = silently,
     ) -> None:
+        self.source_groups: RestorePoint | None = None
+        """The groups as just read from the source. If None, those of the stored restore points are used."""
+        self._is_exact = is_exact
         self._client = client
         self._link = link
         self._report = report
@@ -129,7 +143,7 @@ class Promotion:
             state = await self._checked_state(uncut)
             ends = await offsets_of(self._client, plans.partitions_in(uncut), "latest")
             await self._plan(uncut, state, {each: (end, end) for each, end in ends.items()}, saves=False)
-            await self._commit_offsets(uncut, state, dry_run=True)
+            await self._move_groups(uncut, state, dry_run=True)
 
     async def run(self, mirrors: Sequence[TopicInfo], skip: int) -> None:
         """Truncate the mirrors, abort their open transactions and make them writable. Each log leaves a gap
@@ -139,8 +153,10 @@ class Promotion:
         if uncut := self._uncut(mirrors):
             await self._checked_state(uncut)
             promoting = await self.stop_copying(uncut)
-            state = await _read_state(self._client, self._link, is_final=True)
-            cut += await apply(self._client, promoting, await self.prepare(promoting, state, TOPIC_PROMOTING))
+            state = await _final_state(self._client, self._link)
+            cuts = await self.prepare(promoting, state, TOPIC_PROMOTING)
+            await self._remember_ends(promoting, state)
+            cut += await apply(self._client, promoting, cuts)
         self._progress("aborting open transactions and making the topics writable")
         ends = await self._close_logs(cut, skip)
         changes = [change_to(TOPIC_WRITABLE, each) for each in cut]
@@ -165,7 +181,7 @@ class Promotion:
         """
         # Callers pass TOPIC_WRITABLE only if there is nothing to truncate and no open transaction.
         planned = await self._plan(promoting, state, await self._log_ends(promoting), saves=True)
-        await self._commit_offsets(promoting, state, dry_run=False)
+        await self._move_groups(promoting, state, dry_run=False)
         changes = [change_to(next_state, each) for each in promoting]
         for topic, change in zip(promoting, changes, strict=True):
             for each in plans.partitions_in([topic]):
@@ -191,7 +207,7 @@ class Promotion:
         return [each for each in mirrors if not plans.is_cut(each)]
 
     async def _checked_state(self, mirrors: Sequence[TopicInfo]) -> LinkState:
-        state = await _read_state(self._client, self._link, is_final=False)
+        state = await stored_state(self._client, self._link)
         if not self._keep_all and not any(map(state.point_of, mirrors)):
             raise MirrorOperationError(
                 f"link {self._link} has stored no restore point for {listed(each.name for each in mirrors)}, "
@@ -272,32 +288,45 @@ class Promotion:
                 f"records may be missing there and transactions incomplete"
             )
 
-    async def _commit_offsets(self, mirrors: Sequence[TopicInfo], state: LinkState, *, dry_run: bool) -> None:
-        stored = [each for each in map(state.point_of, mirrors) if each is not None]
-        groups, report = plans.groups_of(stored), self._report
-        failed: dict[str, StreamkeepError] = {}
-        if dry_run:
-            active = await groups_with_members(self._client, groups)
-        else:
-            by_name, points = {each.name: each for each in mirrors}, [each.point for each in stored]
-            timeout_s = self._client.request_timeout_s
-            active, failed = await commit_groups(self._client, points, by_name, timeout_s=timeout_s)
-        for group, error in sorted(failed.items()):
-            if error.retriable or isinstance(error, StaleMirrorVersionError):
-                raise error
-            report.warnings.append(f"the offsets of group {group} could not be set: {error.message}")
-        report.groups, report.active_groups = sorted(set(groups).difference(active, failed)), active
+    async def _move_groups(self, mirrors: Sequence[TopicInfo], state: LinkState, *, dry_run: bool) -> None:
+        """Give the groups their offsets in the source, or with `dry_run` only check that this is possible."""
+        points = self._group_points(mirrors, state)
+        await move_groups(
+            self._client, points, mirrors, self._report, is_exact=self._is_exact, dry_run=dry_run
+        )
+
+    async def check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:
+        """Raise MirrorOperationError if a switchover could not give some group its offsets."""
+        points = self._group_points(mirrors, state)
+        await move_groups(self._client, points, mirrors, Report(), is_exact=True, dry_run=True)
+
+    def _group_points(self, mirrors: Sequence[TopicInfo], state: LinkState) -> list[RestorePoint]:
+        if self.source_groups is not None:
+            return [self.source_groups]
+        return [each.point for each in map(state.point_of, mirrors) if each is not None]
+
+    async def _remember_ends(self, promoting: Sequence[TopicInfo], state: LinkState) -> None:
+        """Store the offsets that are about to be cut, so that a repeated run also continues above them."""
+        ends, records = {each.topic_partition: each.end_offset for each in self._report.partitions}, {}
+        for topic in promoting:
+            used = state.used_offsets(topic, [ends[each] for each in plans.partitions_in([topic])])
+            if used != state.used_offsets(topic):
+                records[USED + topic.name] = used
+        if records:
+            await store(self._client, self._link, records)
 
     async def _close_logs(self, cut: Sequence[TopicInfo], skip: int) -> dict[TopicPartition, int]:
         """Abort the open transactions in the just-truncated topics `cut`, and return the final log end
         offsets.
 
-        Each log also skips `skip` offsets, to avoid reusing offsets that the source gave to uncopied records.
+        Each log also skips offsets, to avoid reusing those that the source gave to uncopied records.
         """
         partitions = plans.partitions_in(cut)
         branches = {
             (topic.name, each.partition): each.offset for topic in cut for each in topic.mirror.branches
         }
+        state = await _final_state(self._client, self._link)
+        used = {topic.name: state.used_offsets(topic).ends for topic in cut}
 
         async def close(appends: MirrorAppends, each: TopicPartition) -> int:
             topic = partitions[each]
@@ -309,22 +338,22 @@ class Promotion:
                     )
                 if appender.stored.last_stable_offset < appender.end_offset:
                     await appender.abort_open_transactions()
-                appender.skip_to(branches[each] + skip)
+                appender.skip_to(
+                    plans.first_new_offset(branches[each], used[each.topic][each.partition], skip)
+                )
                 return (await appender.flush()).end_offset
 
         async with aclosing(MirrorAppends(self._client)) as appends:
             return await for_each(self._client, partitions, partial(close, appends))
 
 
-async def _read_state(client: Client, link: str, *, is_final: bool) -> LinkState:
-    """Read a mirror link's state topic. If `is_final` is true, first fence the link's producer and end its
-    open transaction, so that the result includes the link's last write.
+async def _final_state(client: Client, link: str) -> LinkState:
+    """Read a mirror link's state topic, after fencing the link's producer and ending its open transaction, so
+    that the result includes the link's last write.
     """
     try:
-        if is_final:
-            async with state_writer(client, link):
-                return await read_state(client, link)
-        return await read_state(client, link, wait=False)
+        async with state_writer(client, link):
+            return await read_state(client, link)
     except UnknownTopicError:
         return LinkState()
 

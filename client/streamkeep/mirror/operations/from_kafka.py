@@ -13,19 +13,20 @@ from streamkeep.mirror.kafka.source import KafkaSource
 from streamkeep.mirror.operations import comparison, plans
 from streamkeep.mirror.operations.drill import DrillReport
 from streamkeep.mirror.operations.failover import Promotion
+from streamkeep.mirror.operations.losses import left_out_warnings
 from streamkeep.mirror.operations.plans import MirrorOperationError, Report, listed
+from streamkeep.mirror.operations.readiness import check_inactive
 from streamkeep.mirror.operations.retention import is_compacted, retention_losses
 from streamkeep.mirror.operations.steps import (
     LINK_ADVICE,
     Progress,
     StoredPoints,
     namesakes,
-    offsets_of,
     silently,
 )
-from streamkeep.mirror.operations.switchover import CATCH_UP_S, MAX_LAG_S, check_inactive, resume_copying
-from streamkeep.mirror.planning import setting_changes
-from streamkeep.mirror.points import partitions_of
+from streamkeep.mirror.operations.switchover import CATCH_UP_S, MAX_LAG_S, resume_copying
+from streamkeep.mirror.planning import setting_changes, uncopied_offsets
+from streamkeep.mirror.points import first_offsets, partitions_of
 from streamkeep.mirror.source import SourceTopic
 from streamkeep.mirror.state import LinkState
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -60,7 +61,7 @@ async def switchover_from_kafka(
     mirrors, report = await _plan(config, source, destination, topics)
     if not mirrors:
         return report
-    promotion = Promotion(destination, config.name, report, keep_all=True)
+    promotion = Promotion(destination, config.name, report, keep_all=True, is_exact=True)
     progress(f"checking that the Kafka topics stay unchanged for {QUIET_S:g} s")
     point = await _final_point(source, mirrors)
     quiet_until_s, first = destination.clock.monotonic() + QUIET_S, plans.positions_of(point, config)
@@ -74,15 +75,17 @@ async def switchover_from_kafka(
     state = await _wait_for_positions(config, destination, mirrors, first, check_unchanged)
     mirrors = list((await namesakes(destination, mirrors)).values())
     report.warnings += await _check_complete(config, source, destination, mirrors, point)
+    report.warnings += left_out_warnings(state, mirrors)
     await destination.clock.sleep(max(0, quiet_until_s - destination.clock.monotonic()))
     await check_unchanged()
     if dry_run:
         await promotion.plan(mirrors)
         return report
+    await promotion.check_groups(mirrors, state)
     progress("making the destination's topics writable")
     promoting = await promotion.stop_copying(mirrors)
-    changes = await promotion.prepare(promoting, state, TOPIC_WRITABLE)
     try:
+        changes = await promotion.prepare(promoting, state, TOPIC_WRITABLE)
         await check_unchanged()
     except MirrorOperationError:
         await resume_copying(destination, promoting)
@@ -102,12 +105,28 @@ async def _plan(
     selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
     mirrors, report = plans.plan_failover(selected)
     plans.check_not_cut(mirrors)
+    report.warnings += await _late_writes(source, [each for each in selected if each not in mirrors])
     if mirrors and not topics:
         described = (await source.describe()).topics
         if uncopied := described.keys() - {each.name for each in selected}:
             _check_readable([described[each] for each in uncopied])
             raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
     return mirrors, report
+
+
+async def _late_writes(source: KafkaSource, promoted: Sequence[TopicInfo]) -> list[str]:
+    """Return a warning if Kafka has records that these topics, which are writable already, never got."""
+    described = (await source.describe()).topics if promoted else {}
+    ids = {(each.name, each.mirror.peer_topic_id) for each in promoted}
+    topics = [each for each in described.values() if (each.name, each.topic_id) in ids and not each.problem]
+    points = (await source.take_point(topics)).topics if topics else ()
+    by_name = {each.name: each for each in promoted}
+    grown = [each.topic for each in points if uncopied_offsets(each, by_name[each.topic])]
+    return (
+        [f"Kafka has records of {listed(grown)} that were never copied; move their producers"]
+        if grown
+        else []
+    )
 
 
 def _check_readable(topics: Collection[SourceTopic]) -> None:
@@ -214,14 +233,11 @@ async def _differences(
     partitions, found = plans.partitions_in(mirrors), []
     if not partitions:
         return []
-    begins = await offsets_of(destination, partitions, "earliest")
     async with aclosing(source.comparer(destination)) as comparer:
         for each, offsets in partitions_of(point):
             if each in partitions:
                 start = await source.log_start_of(each)
-                start = (
-                    start if getattr(config, "start", "earliest") == "earliest" else max(start, begins[each])
-                )
+                start = max(start, first_offsets(partitions[each]).get(each.partition, 0))
                 difference = await comparer.first_difference(
                     each, range(start, offsets.stable_offset), is_compacted=is_compacted(partitions[each])
                 )
@@ -255,7 +271,10 @@ async def drill_from_kafka(
             report.findings.append(error.message)
             return report
         report.lag_ms = round((destination.clock.monotonic() - began_s) * 1_000)
-        report.findings += await comparison.group_problems(destination, mirrors, stored)
+    report.findings += await comparison.group_problems(
+        config, source, destination, [each for each, _ in pairs]
+    )
+    report.warnings += left_out_warnings(stored.state, mirrors)
     losses = await retention_losses(destination, mirrors, [point])
     report.findings += filter(None, [_unread_groups(point), *losses.refusals])
     report.findings += await _differences(config, source, destination, mirrors, point)

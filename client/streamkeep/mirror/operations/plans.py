@@ -9,14 +9,19 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.planning import State
 from streamkeep.mirror.points import partitions_of, point_of_partition
 from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.mirroring import MIRROR_STATES, state_name
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_PROMOTING, TOPIC_WRITABLE, TopicState
+from streamkeep_proto.v1.metadata_pb2 import (
+    TOPIC_FROZEN,
+    TOPIC_MIRROR,
+    TOPIC_PROMOTING,
+    TOPIC_WRITABLE,
+    TopicState,
+)
 from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint, RestorePoint
 
@@ -25,8 +30,6 @@ DEFAULT_SKIP: Final = 10_000_000
 MAX_SKIP: Final = 2**32
 
 _NAMES_SHOWN: Final = 5
-_NOT_COPYING: Final = (State.STOPPED, State.SOURCE_GONE, State.UNSELECTED)
-_WITHOUT_MIRROR: Final = (State.CREATING, State.MISSING, State.CONFLICT)
 
 Positions = dict[tuple[str, int], int]
 """A topic's committed offsets, keyed by group name and partition number. The entries with the group name ""
@@ -47,13 +50,15 @@ class PartitionChange:
     """How a switchover, failover or failback changes one partition.
 
     The log ended at `end_offset` and keeps the offsets below `kept_offset`. `saved_records` is the number of
-    committed records that are copied to `<topic>.diverged` before the log is truncated.
+    committed records that are copied to `<topic>.diverged` before the log is truncated. In a failback,
+    `expired_offsets` counts the offsets that should have been saved, but which the log had already deleted.
     """
 
     topic_partition: TopicPartition
     end_offset: int
     kept_offset: int
     saved_records: int = 0
+    expired_offsets: int = 0
 
 
 @dataclass(slots=True)
@@ -125,6 +130,11 @@ def is_cut(mirror: TopicInfo) -> bool:
     return mirror.mirror.state == TOPIC_PROMOTING and bool(mirror.mirror.branches)
 
 
+def is_halfway(mirror: TopicInfo, link: str) -> bool:
+    """Return whether copying into a mirror of `link` was stopped for a promotion, and can simply resume."""
+    return (mirror.mirror.state, mirror.mirror.link) == (TOPIC_PROMOTING, link) and not is_cut(mirror)
+
+
 def point_to_keep(stored: StoredPoint | None, mirror: TopicInfo, partition: int) -> PartitionPoint | None:
     """Return the partition's entry in `stored`, a snapshot of the source's offsets, or None if there is no
     valid entry. A partition that is newer than the snapshot counts as empty.
@@ -132,6 +142,16 @@ def point_to_keep(stored: StoredPoint | None, mirror: TopicInfo, partition: int)
     if stored is not None and partition >= len(stored.point.topics[0].partitions):
         return PartitionPoint()
     return point_of_partition(stored, mirror, partition)
+
+
+def first_new_offset(kept_offset: int, used_offset: int, skip: int) -> int:
+    """Return the offset at which a failover continues a log that it has kept up to `kept_offset`.
+
+    The gap of `skip` offsets is for lost records. If those that are known, up to `used_offset`, would take
+    most of it, as after an earlier failover, it begins after them. A `skip` of 0 asks for no gap at all.
+    """
+    is_filled = skip > 0 and 2 * (used_offset - kept_offset) >= skip
+    return (used_offset if is_filled else kept_offset) + skip
 
 
 def check_same_topic(source: TopicInfo, mirror: TopicInfo) -> None:
@@ -173,6 +193,36 @@ def plan_failback(
     return pairs, report
 
 
+def plan_keeping_source(
+    sources: Mapping[str, TopicInfo], promoted: Collection[TopicInfo]
+) -> tuple[list[tuple[TopicInfo, TopicInfo]], Report]:
+    """Plan a failback that keeps the source live. Returns pairs of topics, and a report for the user.
+
+    In each pair, the first topic is in the destination, and will again mirror the second, which is in the
+    source. Raises MirrorOperationError if a pair cannot be joined like that.
+    """
+    report, pairs = Report(), []
+    for topic in promoted:
+        source = sources.get(topic.name)
+        if topic.mirror.state == TOPIC_MIRROR:
+            report.unchanged_topics.append(topic.name)
+        elif topic.mirror.state == TOPIC_PROMOTING:
+            raise MirrorOperationError(
+                f"a failover or a switchover of {topic.name} was interrupted",
+                advice="Finish that command first.",
+            )
+        elif source is None or source.mirror.state != TOPIC_WRITABLE:
+            raise MirrorOperationError(
+                f"the source cluster has no writable topic {topic.name} to keep",
+                advice="If the source is frozen, make it writable with `streamctl mirror switchover --cancel "
+                "--force`. If it is a mirror, move the writers to it with a switchover.",
+            )
+        else:
+            _check_joinable(topic, source)
+            pairs.append((topic, source))
+    return pairs, report
+
+
 def uncopied_topics(sources: Mapping[str, TopicInfo], mirrors: Iterable[TopicInfo]) -> list[str]:
     """Return the names of the topics in `sources` that were never mirrored: they have no copy in `mirrors`,
     and their metadata names no mirror link.
@@ -198,42 +248,63 @@ def plan_failover(selected: Collection[TopicInfo]) -> tuple[list[TopicInfo], Rep
 
 def check_may_demote(source: TopicInfo, promoted: TopicInfo) -> None:
     """Raise MirrorOperationError unless mirroring can be reversed, so that `source` becomes a mirror of
-    `promoted`, its former mirror. `promoted` must have taken over from `source`, and have at least as many
+    `promoted`. `promoted` must have been made writable later than `source`, and have at least as many
     partitions.
     """
     if promoted.mirror.state != TOPIC_WRITABLE:
         raise MirrorOperationError(
             f"topic {promoted.name} is in the state {state_name(promoted.mirror.state)} in the destination "
             f"cluster, so there is no failover to fail back from",
-            advice="Finish the failover first. If the clusters are swapped, add or remove --reverse.",
+            advice="`streamctl topic describe` shows its state in each cluster. If a failover, failback or "
+            "switchover was interrupted, run that command again.",
         )
-    if not promoted.mirror.branches or source.mirror.generation > promoted.mirror.generation:
+    lead = promoted.mirror.generation - source.mirror.generation
+    if lead < 0 or (lead == 0 and not has_left(promoted, source)):
         raise MirrorOperationError(
-            f"the latest failover of topic {source.name} was to the source cluster, not from it",
-            advice="Add or remove --reverse to swap the source and the destination.",
+            f"topic {source.name} was made writable in the source cluster later than in the destination, so "
+            "this failback might truncate the live cluster",
+            advice="First find out which cluster the clients use. Then name that one as the source, with or "
+            "without --reverse, and add --keep-source.",
         )
-    check_same_topic(source, promoted)
-    if len(source.partitions) > len(promoted.partitions):
+    _check_joinable(source, promoted)
+
+
+def _check_joinable(old: TopicInfo, live: TopicInfo) -> None:
+    """Raise MirrorOperationError unless `old` can become a mirror of `live`, a topic of the other cluster."""
+    if not has_left(live, old) and not has_left(old, live):
+        raise other_topic_error(old.name)
+    if len(old.partitions) > len(live.partitions):
         raise MirrorOperationError(
-            f"topic {source.name} has {len(source.partitions)} partitions in the source cluster, but only "
-            f"{len(promoted.partitions)} in the destination",
-            advice="Add the missing partitions in the destination cluster, and try again.",
+            f"topic {old.name} has {len(old.partitions)} partitions in the cluster that would become the "
+            f"mirror, but only {len(live.partitions)} in the live one",
+            advice="Add the missing partitions in the live cluster, and try again.",
         )
 
 
-def uncopied_warnings(state: LinkState, mirrors: Iterable[TopicInfo], *, is_whole_link: bool) -> list[str]:
-    """Return warnings for the user about topics that were not being mirrored before a failover."""
-    names, reported = {each.name for each in mirrors}, state.status.topics
-    stale = [each for each in reported if each.topic in names and each.state in _NOT_COPYING]
-    absent = [each for each in reported if each.topic not in names and each.state in _WITHOUT_MIRROR]
-    warnings = []
-    if stale:
-        topics = listed(f"{each.topic} ({each.state})" for each in stale)
-        warnings.append(f"the link had stopped copying {topics}, so their records may be out of date")
-    if absent and is_whole_link:
-        topics = listed(f"{each.topic} ({each.state})" for each in absent)
-        warnings.append(f"the link has no mirror of {topics}, so the failover does not include them")
-    return warnings
+def has_left(topic: TopicInfo, other: TopicInfo) -> bool:
+    """Return whether `topic` was promoted from a mirror of `other`, so that its branches say where the two
+    logs part.
+    """
+    theirs = (other.mirror.origin_id or other.topic_id, other.topic_id)
+    return bool(topic.mirror.branches) and (topic.mirror.origin_id, topic.mirror.peer_topic_id) == theirs
+
+
+def left_last(live: TopicInfo, old: TopicInfo) -> bool:
+    """Return whether the two logs part at the branches of `live`, and not at those of `old`."""
+    is_later = live.mirror.generation >= old.mirror.generation
+    return has_left(live, old) and (is_later or not has_left(old, live))
+
+
+def reinstatement(topic: TopicInfo, link: str, above: int, *, keeps_branches: bool = False) -> MirrorChange:
+    """Return a request that makes `topic` writable, and ranks it above a copy with the generation `above`.
+
+    Unless `keeps_branches`, the topic becomes its own peer. That marks the branches of an earlier promotion
+    as outdated, since the other cluster may have left this log after them.
+    """
+    change = change_to(TOPIC_WRITABLE, topic)
+    change.link, change.generation = link, above + 1
+    change.peer_topic_id = b"" if keeps_branches else topic.topic_id
+    return change
 
 
 def has_ended_since(stored: StoredPoint | None, frozen: TopicInfo) -> bool:

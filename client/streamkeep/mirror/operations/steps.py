@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final, Self, TypeVar
 
@@ -15,10 +16,17 @@ from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.mirror.catalog import describe_topics
 from streamkeep.mirror.operations.plans import MirrorOperationError, change_to, ends_of, listed, partitions_in
-from streamkeep.mirror.state import LinkState, state_name
+from streamkeep.mirror.state import LinkState, read_state, state_name
 from streamkeep.offsets import Isolation, OffsetQuestion
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import StreamkeepError, TimedOutError, UnknownGroupError
+from streamkeep_common.errors import (
+    StaleMirrorVersionError,
+    StreamkeepError,
+    TimedOutError,
+    TopicExistsError,
+    UnknownGroupError,
+    UnknownTopicError,
+)
 from streamkeep_common.retry import RetryPolicy, call_with_retries, is_retriable
 from streamkeep_common.tasks import cancel_and_wait, start_task
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
@@ -133,6 +141,31 @@ async def apply(
     return await with_retries(client, describe)
 
 
+async def check_may_change(client: Client, topics: Sequence[TopicInfo], link: str) -> None:
+    """Raise the error, such as a missing permission, that would stop a later change to these topics' mirror
+    state or the creation of the link's state topic. Nothing is changed.
+    """
+    with suppress(StaleMirrorVersionError):  # The link may have cut a mirror. Permissions are checked first.
+        await alter_mirrors(
+            client, [change_to(each.mirror.state, each) for each in topics], validate_only=True
+        )
+    try:
+        await admin_of(client).describe_topic(state_name(link))
+    except UnknownTopicError:
+        with suppress(TopicExistsError):
+            await admin_of(client).create_topic(state_name(link), partitions=1, validate_only=True)
+
+
+async def open_transaction_warnings(client: Client, topics: Iterable[TopicInfo]) -> list[str]:
+    """Return a dry run's warning about the transactions that `end_transactions` may have to abort."""
+    if partitions := await _with_open_transactions(client, list(partitions_in(topics))):
+        return [
+            f"the transactions that are open in {listed(partitions)} are aborted unless they end "
+            f"within {TRANSACTION_WAIT_S:g} s"
+        ]
+    return []
+
+
 async def freeze(client: Client, topics: Sequence[TopicInfo], link: str, peer: Client) -> list[TopicInfo]:
     """Freeze the writable ones among these topics, so that they reject new records, and return the
     descriptions of all the topics.
@@ -197,6 +230,14 @@ async def groups_with_members(client: Client, groups: Collection[str]) -> list[s
     return [
         name for name, each in described.items() if not isinstance(each, StreamkeepError) and each.members
     ]
+
+
+async def stored_state(client: Client, link: str) -> LinkState:
+    """Read what a link has stored in a cluster, which is nothing if it has never copied to that cluster."""
+    try:
+        return await read_state(client, link, wait=False)
+    except UnknownTopicError:
+        return LinkState()
 
 
 class StoredPoints:

@@ -13,13 +13,14 @@ other cluster's topics. The racing command expects the old version, and so it fa
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import asynccontextmanager
 from typing import Final
 
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import describe_topics, topics_of_link
 from streamkeep.mirror.config import LinkConfig
-from streamkeep.mirror.operations import plans
+from streamkeep.mirror.operations import losses, plans, readiness
 from streamkeep.mirror.operations.failback import Demotion
 from streamkeep.mirror.operations.failover import Promotion
 from streamkeep.mirror.operations.plans import MirrorOperationError, Report, change_to, listed
@@ -28,15 +29,16 @@ from streamkeep.mirror.operations.steps import (
     Progress,
     StoredPoints,
     apply,
+    check_may_change,
     end_transactions,
     freeze,
-    groups_with_members,
     namesakes,
     offsets_of,
+    open_transaction_warnings,
     silently,
     with_retries,
 )
-from streamkeep.mirror.state import LinkState
+from streamkeep_common.errors import AuthorizationFailedError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_FROZEN, TOPIC_MIRROR, TOPIC_PROMOTING, TOPIC_WRITABLE
 
@@ -119,51 +121,68 @@ class _Move:
         self._destination = destination
         self._report = report
         self._progress = progress
-        self._promotion = Promotion(destination, config.name, report, keep_all=True)
+        self._promotion = Promotion(destination, config.name, report, keep_all=True, is_exact=True)
 
     async def run(self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], *, dry_run: bool) -> None:
         if not dry_run:
             mirrors = await resume_copying(self._destination, mirrors)
         async with StoredPoints(self._destination, self._config.name) as stored:
-            if any(each.mirror.state == TOPIC_WRITABLE for each in old):
+            if dry_run or any(each.mirror.state == TOPIC_WRITABLE for each in old):
                 await self._check_ready(old, mirrors, stored)
             if dry_run:
+                self._report.warnings += await open_transaction_warnings(self._source, old)
                 await self._promotion.plan(mirrors)
                 return
             self._progress("freezing the source's topics")
             began_s = self._source.clock.monotonic()
             frozen = await freeze(self._source, old, self._config.name, self._destination)
-            try:
+            async with self._cancelling_on_refusal(frozen):
                 await self._wait_for_last_records(frozen, mirrors, stored)
-            except MirrorOperationError as error:
-                await cancel_switchover(
-                    self._config, self._source, self._destination, topics=[each.name for each in old]
-                )
-                raise MirrorOperationError(
-                    f"{error.message}; the switchover was cancelled, and the source is writable again",
-                    advice=error.advice,
-                ) from error
         self._progress("making the destination's topics writable")
         # The link may have added or truncated partitions since the mirrors were described.
         promoting = await self._promotion.stop_copying(
             list((await namesakes(self._destination, mirrors)).values())
         )
         plans.check_complete(frozen, promoting, stored.state)
-        changes = await self._promotion.prepare(promoting, stored.state, TOPIC_WRITABLE)
+        async with self._cancelling_on_refusal(frozen):
+            changes = await self._promotion.prepare(promoting, stored.state, TOPIC_WRITABLE)
         await apply(self._source, frozen, [change_to(TOPIC_FROZEN, each) for each in frozen])
         await self._promotion.finish(promoting, changes)
         self._report.pause_ms = round((self._source.clock.monotonic() - began_s) * 1_000)
 
+    @asynccontextmanager
+    async def _cancelling_on_refusal(self, frozen: Sequence[TopicInfo]) -> AsyncIterator[None]:
+        """Make the source writable again if the block finds that the switchover cannot go on."""
+        try:
+            yield
+        except (MirrorOperationError, AuthorizationFailedError) as error:
+            names = [each.name for each in frozen]
+            await cancel_switchover(self._config, self._source, self._destination, topics=names)
+            raise type(error)(
+                f"{error.message}; the switchover was cancelled, and the source is writable again",
+                advice=error.advice,
+            ) from error
+
     async def _check_ready(
         self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
     ) -> None:
-        """Raise MirrorOperationError unless the link is running and up to date, and the groups that read the
-        topics have no members in the source cluster.
-        """
+        """Make every check that could refuse the switchover later, before anything is changed."""
+        config, source, destination = self._config, self._source, self._destination
         self._progress("checking that the link is up to date")
         await stored.read()
-        await self._check_groups(mirrors, stored.state)
-        await stored.wait_for_source(self._source, old, mirrors, MAX_LAG_S)
+        if paused := [each.name for each in mirrors if stored.state.control_of(each).is_paused]:
+            raise MirrorOperationError(
+                f"the link is paused for {listed(paused)}",
+                advice="Run `streamctl mirror resume`, or switch over only the other topics with --topic.",
+            )
+        await check_may_change(source, old, config.name)
+        await check_may_change(destination, mirrors, config.name)
+        self._promotion.source_groups = await readiness.final_groups(config, source, old)
+        if copying := [each for each in mirrors if each.mirror.state == TOPIC_MIRROR]:
+            await stored.wait_for_source(source, old, copying, MAX_LAG_S)
+            await self._check_whole(old, mirrors, stored)
+        current = list((await namesakes(destination, mirrors)).values())
+        await self._promotion.check_groups(current, stored.state)
 
     async def _wait_for_last_records(
         self, frozen: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
@@ -176,10 +195,20 @@ class _Move:
             return not plans.has_ended_since(stored.state.point_of(mirror), by_name[mirror.name])
 
         await stored.wait(mirrors, is_behind, CATCH_UP_S)
-        await self._check_groups(mirrors, stored.state)
+        await self._check_whole(frozen, mirrors, stored)
+        self._promotion.source_groups = await readiness.final_groups(self._config, self._source, frozen)
 
-    async def _check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:
-        check_inactive(await groups_with_members(self._source, plans.groups_of(map(state.point_of, mirrors))))
+    async def _check_whole(
+        self, old: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints
+    ) -> None:
+        """Check that the mirrors and the ACLs are the source's, and warn of what the link leaves out."""
+        config, source, destination = self._config, self._source, self._destination
+        await readiness.check_last_batches(config, source, destination, mirrors, stored)
+        self._report.warnings += [
+            *await readiness.wait_for_acls(config, source, destination, stored),
+            *await readiness.unselected_group_warnings(config, source, old),
+            *losses.left_out_warnings(stored.state, mirrors),
+        ]
 
 
 async def resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> list[TopicInfo]:
@@ -189,14 +218,6 @@ async def resume_copying(destination: Client, mirrors: Sequence[TopicInfo]) -> l
     promoting = [each for each in mirrors if each.mirror.state == TOPIC_PROMOTING]
     resumed = await apply(destination, promoting, [change_to(TOPIC_MIRROR, each) for each in promoting])
     return resumed + [each for each in mirrors if each not in promoting]
-
-
-def check_inactive(active: Collection[str]) -> None:
-    if active:
-        raise MirrorOperationError(
-            f"these groups still have members in the source cluster: {listed(active)}",
-            advice="Stop their consumers, so that their offsets are final, and run the switchover again.",
-        )
 
 
 async def cancel_switchover(
@@ -211,15 +232,24 @@ async def cancel_switchover(
     the source's topics (default: all) for writes.
 
     Raises MirrorOperationError if the destination has already made its copy of one of them writable. A
-    `destination` of None skips that check; use it only if the destination cluster is lost.
+    `destination` of None skips that check; use it only if the destination cluster is lost. The source then
+    outranks the destination, in case that returns with promoted topics.
     """
     selected = await describe_topics(source, lambda each: config.selects_topic(each.name))
     frozen, report = plans.plan_cancellation(config.name, selected, topics)
     mirrors = [] if destination is None else list((await namesakes(destination, frozen)).values())
     plans.check_not_promoted(mirrors)
+    if destination is not None:  # A forced cancellation may have left the destination halfway.
+        halfway = await namesakes(destination, [selected[each] for each in report.unchanged_topics])
+        if stuck := [each for each in halfway.values() if plans.is_halfway(each, config.name)]:
+            report.warnings.append(f"the promotion of {listed(each.name for each in stuck)} is given up")
+            mirrors += stuck
     if not dry_run:
-        if destination is not None:
+        if destination is None:
+            changes = [plans.reinstatement(each, config.name, each.mirror.generation + 1) for each in frozen]
+        else:
             await apply(destination, mirrors, [change_to(TOPIC_MIRROR, each) for each in mirrors])
-        thawed = await apply(source, frozen, [change_to(TOPIC_WRITABLE, each) for each in frozen])
+            changes = [change_to(TOPIC_WRITABLE, each) for each in frozen]
+        thawed = await apply(source, frozen, changes)
         await offsets_of(source, plans.partitions_in(thawed), "latest")
     return report

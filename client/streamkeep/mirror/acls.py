@@ -1,0 +1,99 @@
+"""Copies ACLs from a link's source to its destination, and hands them over when the direction changes."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import NamedTuple
+
+from streamkeep.admin.admin import Admin
+from streamkeep.mirror import planning
+from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.destination import Destination
+from streamkeep.mirror.source import Source
+from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
+from streamkeep_common.mirroring import MIRROR_STATES
+from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls
+
+ACLS_AT_A_TIME = 1_000
+
+
+class KnownAcls(NamedTuple):
+    """The sets of `CopiedAcls`: the rules that a link may remove, and the others that both clusters have."""
+
+    added: frozenset[Acl]
+    shared: frozenset[Acl]
+
+    @classmethod
+    def of(cls, stored: CopiedAcls) -> KnownAcls:
+        return cls(
+            frozenset(map(acl_from_record, stored.acls)), frozenset(map(acl_from_record, stored.shared))
+        )
+
+    def stored(self) -> CopiedAcls:
+        added, shared = (map(acl_to_record, sorted(each)) for each in self)
+        return CopiedAcls(acls=added, shared=shared)
+
+
+def handed_over(live: KnownAcls, demoted: KnownAcls, in_both: Iterable[Acl]) -> KnownAcls:
+    """Return what the link into a demoted cluster starts with, given what each cluster has stored.
+
+    It takes on every rule that the two clusters have had in common, so that it removes those which the live
+    cluster revokes.
+    """
+    return KnownAcls(demoted.added.union(live.added, live.shared, in_both), frozenset())
+
+
+class AclCopier:
+    """Copies the ACLs of one link. `write` stores what it knows, and is called before any rule is added."""
+
+    def __init__(
+        self,
+        config: LinkConfig,
+        source: Source,
+        destination: Destination,
+        write: Callable[[CopiedAcls], Awaitable[None]],
+    ) -> None:
+        self.copied_ms = destination.state.status.acls_ms
+        """When the source had the ACLs that were last applied completely."""
+        self._to_add: list[Acl] = []
+        self._to_remove: list[Acl] = []
+        self._config = config
+        self._source = source
+        self._destination = destination
+        self._admin = Admin(destination.client)
+        self._write = write
+        self._stored = self._known = KnownAcls.of(destination.state.acls)
+        self._read_ms = 0
+
+    async def read(self) -> None:
+        """Compare the two clusters, and note the rules to add and to remove."""
+        asked_ms, destination = self._destination.client.clock.now_ms(), self._destination
+        theirs, ours = await self._source.list_acls(), await self._admin.list_acls()
+        # A rule may be missing here because the topics have just been promoted, and it was then revoked.
+        await destination.refresh()
+        if not destination.mirrors:
+            return
+        of_link = (each for each in destination.topics.values() if each.mirror.link == destination.link)
+        promoted = {each.name for each in of_link if each.mirror.state not in MIRROR_STATES}
+        to_add, to_remove = planning.acl_changes(self._config, theirs, ours, self._known.added, promoted)
+        self._to_add, self._to_remove = to_add[:ACLS_AT_A_TIME], to_remove[:ACLS_AT_A_TIME]
+        self._read_ms = asked_ms if max(len(to_add), len(to_remove)) <= ACLS_AT_A_TIME else 0
+        added, in_both = self._known.added.union(self._to_add), planning.acls_of_link(self._config, theirs)
+        self._known = KnownAcls(added, frozenset(in_both.intersection(ours) - added))
+
+    async def apply(self) -> None:
+        """Make the changes that `read` has found."""
+        to_add, to_remove, read_ms = self._to_add, self._to_remove, self._read_ms
+        self._to_add, self._to_remove, self._read_ms = [], [], 0
+        if to_add:
+            await self._admin.add_acls(to_add)
+        if to_remove:
+            await self._admin.remove_acls(to_remove)
+        self._known = self._known._replace(added=self._known.added.difference(to_remove))
+        self.copied_ms = max(self.copied_ms, read_ms)
+
+    async def store(self) -> None:
+        """Store which rules the link is responsible for, if that has changed."""
+        if self._known != self._stored:
+            await self._write(self._known.stored())
+            self._stored = self._known

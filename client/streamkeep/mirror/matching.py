@@ -1,0 +1,90 @@
+"""Checks that a mirror's records are still its source's, by comparing the batches at single offsets.
+
+Leader epochs reveal an unclean election. They do not reveal a source that was restored from a backup, because
+such a source uses its epochs and its offsets a second time.
+"""
+
+from __future__ import annotations
+
+from contextlib import aclosing, closing
+
+from streamkeep.mirror.diverged import LogReader, decode_frame
+from streamkeep.mirror.source import Source, SourcePartition
+from streamkeep_common.errors import OffsetOutOfRangeError
+from streamkeep_common.records import CONTROL, FrameHeader
+from streamkeep_common.tasks import AutoResetEvent
+
+Frame = tuple[FrameHeader, bytes]
+
+
+async def source_frame(source: Source, partition: SourcePartition, offset: int) -> Frame | None:
+    """Return the source's batch that contains `offset`, or None if its log ends there. Raises
+    OffsetOutOfRangeError if the offset is outside the log.
+    """
+    woken = AutoResetEvent()
+    with closing(await source.read(partition, offset, last_epoch=0, wake=woken.set)) as reader:
+        while not (chunks := reader.take()):
+            await woken.wait()
+    return next(chunks[0].split(), None)
+
+
+def have_same_records(one: Frame, other: Frame) -> bool | None:
+    """Return whether two batches agree wherever both have a record, or None if there is no such offset."""
+    if one[0].record_count and _identity(one[0]) == _identity(other[0]):
+        return True
+    ours, theirs = _entries(*one), _entries(*other)
+    shared = ours.keys() & theirs.keys()
+    return all(ours[each] == theirs[each] for each in shared) if shared else None
+
+
+def _identity(header: FrameHeader) -> FrameHeader:
+    return header._replace(leader_epoch=0, header_crc32c=0)
+
+
+def _entries(header: FrameHeader, frame: bytes) -> dict[int, tuple[object, ...]]:
+    """Return what identifies each record or transaction marker of a batch, by offset."""
+    if header.attributes & CONTROL:
+        return {header.base_offset: (header.attributes, header.producer_id, header.max_timestamp_ms)}
+    if not header.record_count:
+        return {}
+    records = decode_frame(frame)
+    keys = records.keys or [None] * header.record_count
+    return dict(
+        zip(records.offsets, zip(keys, records.values, records.timestamps_ms, strict=True), strict=True)
+    )
+
+
+class Matcher:
+    """Compares one partition of a Streamkeep source with its mirror, which `logs` reads."""
+
+    def __init__(self, source: Source, logs: LogReader, partition: SourcePartition) -> None:
+        self._source = source
+        self._logs = logs
+        self._partition = partition
+
+    async def agrees_at(self, offset: int) -> bool | None:
+        """Return whether both logs have the same batch at an offset of the mirror. Returns None if they
+        cannot be compared there, as when compaction or retention has removed the records from either.
+        """
+        try:
+            theirs = await source_frame(self._source, self._partition, offset)
+            async with aclosing(
+                self._logs.frames(self._partition.topic_partition, offset, offset + 1)
+            ) as frames:
+                ours = await anext(frames)
+        except OffsetOutOfRangeError:
+            return None
+        return None if theirs is None else have_same_records(ours, theirs)
+
+    async def divergence(self, start_offset: int, end_offset: int) -> int | None:
+        """Return the offset from which the mirror's records between these offsets may not be the source's,
+        or None if nothing shows that the logs differ.
+        """
+        if start_offset >= end_offset or await self.agrees_at(end_offset - 1) is not False:
+            return None
+        # Logs that agree at one offset agree below it. Doubt counts as a difference, which only cuts more.
+        low, high = max(start_offset, await self._source.log_start(self._partition)), end_offset - 1
+        while low < high:
+            middle = (low + high) // 2
+            low, high = (middle + 1, high) if await self.agrees_at(middle) else (low, middle)
+        return high
