@@ -10,7 +10,7 @@ from tests.sim.classic import story as classic_story
 from tests.sim.groups import report as groups_report
 from tests.sim.groups import story as groups_story
 from tests.sim.kafka_transactions import story as kafka_transactions_story
-from tests.sim.mirroring import story as mirroring_story
+from tests.sim.mirroring import seeds as mirroring_story
 from tests.sim.programs import story as programs_story
 from tests.sim.queues import story as queues_story
 from tests.sim.quorum import report as quorum_report

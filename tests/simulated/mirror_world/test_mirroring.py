@@ -6,7 +6,7 @@ make sim WORLD=mirroring SEED=17 (with its trace)
 
 import pytest
 
-from tests.sim.mirroring.story import run_seed
+from tests.sim.mirroring.seeds import run_seed
 from tests.sim.seeds import seeds
 
 

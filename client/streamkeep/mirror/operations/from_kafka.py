@@ -74,7 +74,7 @@ async def switchover_from_kafka(
         mirrors = await resume_copying(destination, mirrors)
     state = await _wait_for_positions(config, destination, mirrors, first, check_unchanged)
     mirrors = list((await namesakes(destination, mirrors)).values())
-    report.warnings += await _check_complete(config, source, destination, mirrors, point)
+    report.warnings += await _check_complete(source, destination, mirrors, point)
     report.warnings += left_out_warnings(state, mirrors)
     await destination.clock.sleep(max(0, quiet_until_s - destination.clock.monotonic()))
     await check_unchanged()
@@ -203,7 +203,6 @@ async def _wait_for_positions(
 
 
 async def _check_complete(
-    config: LinkConfig,
     source: KafkaSource,
     destination: Client,
     mirrors: Sequence[TopicInfo],
@@ -217,13 +216,12 @@ async def _check_complete(
         raise MirrorOperationError(listed(losses.refusals), advice=_RAISE_RETENTION)
     # Kafka does not tell whether it has dropped a tombstone before the link read it.
     compacted = [each for each in mirrors if is_compacted(each)]
-    if differences := await _differences(config, source, destination, compacted, point):
+    if differences := await _differences(source, destination, compacted, point):
         raise MirrorOperationError(listed(differences), advice=_COPY_AGAIN)
     return losses.warnings
 
 
 async def _differences(
-    config: LinkConfig,
     source: KafkaSource,
     destination: Client,
     mirrors: Sequence[TopicInfo],
@@ -277,7 +275,7 @@ async def drill_from_kafka(
     report.warnings += left_out_warnings(stored.state, mirrors)
     losses = await retention_losses(destination, mirrors, [point])
     report.findings += filter(None, [_unread_groups(point), *losses.refusals])
-    report.findings += await _differences(config, source, destination, mirrors, point)
+    report.findings += await _differences(source, destination, mirrors, point)
     report.warnings += losses.warnings + await _group_warnings(source)
     report.compared_partitions = len(ends)
     return report
