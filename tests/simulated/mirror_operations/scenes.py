@@ -4,11 +4,26 @@ from unittest.mock import patch
 
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.failover import failover
+from streamkeep.mirror.operations.from_kafka import switchover_from_kafka
 from streamkeep_common.errors import RestorePointUnavailableError
 
 
 def fail_over(config, _source, destination, **options):
     return failover(destination, config.name, **options)
+
+
+class StandInForKafka(ClusterSource):
+    """A Streamkeep cluster as the source of a switchover from Kafka."""
+
+    async def share_groups(self):
+        return []
+
+    async def sees_all_groups(self):
+        return True
+
+
+def move_from_kafka(config, source, destination, **options):
+    return switchover_from_kafka(config, StandInForKafka(source, config), destination, **options)
 
 
 async def mirrored(regions, topic="t", **settings):

@@ -10,15 +10,20 @@ import pytest
 from streamkeep import CommittedOffset, Consumer, QueueConsumer, TopicPartition
 from streamkeep.connect.tasks.sink_consumer import SinkInput
 from streamkeep.mirror import diverged
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.comparison import has_same_records
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
-from streamkeep.mirror.operations.switchover import switchover, switchover_from_kafka
+from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.streams.runtime.offset_copies import OffsetCopies
 from streamkeep_proto.v1.restore_points_pb2 import PartitionPoint
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import AFTER_FAILOVER, disaster, fail_over, mirrored
+from tests.simulated.mirror_operations.scenes import (
+    AFTER_FAILOVER,
+    disaster,
+    fail_over,
+    mirrored,
+    move_from_kafka,
+)
 
 T0 = TopicPartition("t", 0)
 
@@ -190,16 +195,13 @@ async def test_a_source_that_cannot_be_frozen_must_stand_still(regions):
     """A Streamkeep cluster stands in for Kafka, since the switchover only uses the `Source` protocol."""
     (config, _), east, west = await mirrored(regions), regions.east, regions.west
 
-    def move(config, source, destination):
-        return switchover_from_kafka(config, ClusterSource(source, config), destination)
-
-    moving = asyncio.create_task(regions.operate(move, config))
+    moving = asyncio.create_task(regions.operate(move_from_kafka, config))
     await regions.sleep(5)
     await east.write("t", [b"late"])
     with pytest.raises(MirrorOperationError, match="still using t"):
         await moving
     assert await west.state("t") == "mirror"
-    assert (await regions.operate(move, config)).groups == ["g"]
+    assert (await regions.operate(move_from_kafka, config)).groups == ["g"]
     await west.write("t", [b"new"])
     assert [(each.offset, each.value) for each in (await west.records("t"))[0]] == [
         (0, b"old"),

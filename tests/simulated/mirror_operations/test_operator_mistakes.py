@@ -4,14 +4,12 @@ from functools import partial
 
 import pytest
 
-from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.plans import MirrorOperationError
-from streamkeep.mirror.operations.switchover import switchover_from_kafka
 from streamkeep_common.methods import INIT_PRODUCER
 from streamkeep_proto.v1.broker_pb2 import InitProducerRequest
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import disaster, fail_over, mirrored
+from tests.simulated.mirror_operations.scenes import disaster, fail_over, mirrored, move_from_kafka
 
 
 @in_two_regions
@@ -100,24 +98,18 @@ async def test_producers_that_start_after_a_failover_share_no_id_with_those_of_t
 async def test_a_switchover_from_kafka_leaves_no_selected_topic_behind(regions):
     """A Streamkeep cluster stands in for Kafka, since the switchover only uses the `Source` protocol."""
 
-    def move(config, source, destination, **options):
-        return switchover_from_kafka(config, ClusterSource(source, config), destination, **options)
-
     for side, topic in ((regions.east, "t"), (regions.west, "taken"), (regions.east, "taken")):
         await side.admin.create_topic(topic, partitions=1)
     config = regions.config("*")
     await regions.run_link(config, topics=["t"])
     with pytest.raises(MirrorOperationError, match="has not copied taken"):
-        await regions.operate(move, config)
+        await regions.operate(move_from_kafka, config)
     assert await regions.west.state("t") == "mirror"
-    assert (await regions.operate(move, config, topics=["t"])).topics == ["t"]
+    assert (await regions.operate(move_from_kafka, config, topics=["t"])).topics == ["t"]
 
 
 @in_two_regions
 async def test_a_switchover_from_kafka_refuses_a_recreated_topic_with_the_same_offsets(regions):
-    def move(config, source, destination):
-        return switchover_from_kafka(config, ClusterSource(source, config), destination)
-
     east, config = regions.east, regions.config("*")
     await east.admin.create_topic("t", partitions=1)
     await east.write("t", [b"old"])
@@ -126,5 +118,5 @@ async def test_a_switchover_from_kafka_refuses_a_recreated_topic_with_the_same_o
     await east.admin.create_topic("t", partitions=1)
     await east.write("t", [b"new"])
     with pytest.raises(MirrorOperationError, match="not the topic that the destination has copied"):
-        await regions.operate(move, config)
+        await regions.operate(move_from_kafka, config)
     assert await regions.west.state("t") == "mirror"
