@@ -140,7 +140,9 @@ def list_offsets(group: Group, partitions: Iterable[Partition], topics: Topics) 
     for topic_id, numbers in as_columns(each for each in partitions if each in group.offsets):
         offsets = TopicOffsets(topic_id=topic_id, topic=topics.name_of(topic_id))
         for number in numbers:
-            offsets.partitions.add(partition=number, **group.offsets[topic_id, number]._asdict())
+            fields = group.offsets[topic_id, number]._asdict()
+            del fields["mirror_period"]
+            offsets.partitions.add(partition=number, **fields)
         listed.append(offsets)
     return listed
 

@@ -33,7 +33,7 @@ from streamkeep_common.errors import (
     raise_if_error,
 )
 from streamkeep_common.image import MIRROR_FEATURE_LEVEL, ClusterImage, TopicImage
-from streamkeep_common.limits import MAX_GROUP_NAME
+from streamkeep_common.limits import MAX_GROUP_NAME, MIB
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.seams import CallInfo, Clock, Service
 from streamkeep_common.seams.network import UnaryHandler, UnaryMethod
@@ -69,6 +69,8 @@ Only an overloaded cluster needs more than the first attempt.
 MAX_PARTITIONS = 100_000
 MAX_GROUP_PATTERNS = 1_000
 PARTITIONS_PER_CALL = 1_000
+MAX_QUEUE_STATES_BYTES = 2 * MIB
+"""How much the whole states of one broker's work queues may add to a restore point."""
 
 T = TypeVar("T")
 
@@ -172,8 +174,18 @@ class RestorePointsService:
         response = ReadGroupPositionsResponse(
             groups=[each for each in points if each.topics], partitions=shards
         )
+        if request.queue_state_bytes:
+            self._add_queue_states(response, request.queue_state_bytes)
         await self._groups.confirm_all()
         return response
+
+    def _add_queue_states(self, response: ReadGroupPositionsResponse, max_bytes: int) -> None:
+        room_bytes = MAX_QUEUE_STATES_BYTES
+        for point in (each for each in response.groups if each.HasField("queue")):
+            queue = self._groups.find(point.group).queues.find(point.group)
+            state, point.is_queue_whole = queue.portable_state(min(max_bytes, max(0, room_bytes)))
+            point.queue_state.CopyFrom(state)
+            room_bytes -= state.ByteSize()
 
     def _group_point(self, shard: GroupShard, group: Group, topic_ids: set[bytes]) -> GroupPoint:
         point, topics = GroupPoint(group=group.name, queue=group.queue), self._groups.topics
@@ -185,7 +197,7 @@ class RestorePointsService:
         # A queue's committed offsets are updated only periodically, so they can lag behind a transaction.
         state = shard.queues.find(group.name).state
         numbers = sorted(each for each in state.cursors if each != DEAD_LETTERS)
-        if numbers and state.header.topic_id in topic_ids:
+        if state.header.topic_id in topic_ids:
             offsets = point.topics.add(topic_id=state.header.topic_id, topic=group.queue.topic)
             for number in numbers:
                 offsets.partitions.add(partition=number, offset=state.lowest_unfinished(number))

@@ -89,7 +89,7 @@ async def test_a_transaction_that_stays_open_is_aborted(regions):
 @in_two_regions
 async def test_a_cancellation_that_races_with_the_promotion_leaves_one_side_writable(regions):
     outcomes = set()
-    for number, delay_s in enumerate((0, 0.004, 0.008, 0.012, 0.02, 0.03, 0.05)):
+    for number, delay_s in enumerate((0, 0.002, 0.004, 0.006, 0.008, 0.012, 0.02, 0.05)):
         topic, promoting = f"t{number}", asyncio.Event()
         config, link = await mirrored(regions, topic)
 

@@ -148,7 +148,9 @@ async def group_problems(
     groups = sorted({group for group, _ in first})
     active = await groups_with_members(destination, groups)
     behind = [each for each in first if each[0] not in active]
-    queues = [each for each in point.groups if each.HasField("queue_state") and each.group in groups]
+    queues = [
+        each for each in point.groups if each.HasField("queue_state") and config.selects_group(each.group)
+    ]
     deadline_s = destination.clock.monotonic() + GROUP_DELAY_S
     while (behind or queues) and destination.clock.monotonic() < deadline_s:
         await destination.clock.sleep(10 * POLL_S)

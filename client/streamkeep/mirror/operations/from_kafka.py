@@ -74,15 +74,26 @@ async def switchover_from_kafka(
         mirrors = await resume_copying(destination, mirrors)
     state = await _wait_for_positions(config, destination, mirrors, first, check_unchanged)
     mirrors = list((await namesakes(destination, mirrors)).values())
-    report.warnings += await _check_complete(source, destination, mirrors, point)
-    report.warnings += left_out_warnings(state, mirrors)
+    report.warnings += await _check_complete(source, destination, mirrors, point, state)
     await destination.clock.sleep(max(0, quiet_until_s - destination.clock.monotonic()))
     await check_unchanged()
     if dry_run:
         await promotion.plan(mirrors)
         return report
-    await promotion.check_groups(mirrors, state)
     progress("making the destination's topics writable")
+    await _promote(promotion, destination, mirrors, state, check_unchanged)
+    return report
+
+
+async def _promote(
+    promotion: Promotion,
+    destination: Client,
+    mirrors: Sequence[TopicInfo],
+    state: LinkState,
+    check_unchanged: Callable[[], Awaitable[None]],
+) -> None:
+    """Make the mirrors writable, or resume copying if a last check refuses that."""
+    await promotion.check_groups(mirrors, state)
     promoting = await promotion.stop_copying(mirrors)
     try:
         changes = await promotion.prepare(promoting, state, TOPIC_WRITABLE)
@@ -91,7 +102,6 @@ async def switchover_from_kafka(
         await resume_copying(destination, promoting)
         raise
     await promotion.finish(promoting, changes)
-    return report
 
 
 async def _plan(
@@ -207,6 +217,7 @@ async def _check_complete(
     destination: Client,
     mirrors: Sequence[TopicInfo],
     point: RestorePoint,
+    state: LinkState,
 ) -> list[str]:
     """Raise MirrorOperationError unless the mirrors have, and would keep, what Kafka has. Returns
     warnings.
@@ -218,7 +229,7 @@ async def _check_complete(
     compacted = [each for each in mirrors if is_compacted(each)]
     if differences := await _differences(source, destination, compacted, point):
         raise MirrorOperationError(listed(differences), advice=_COPY_AGAIN)
-    return losses.warnings
+    return [*losses.warnings, *left_out_warnings(state, mirrors)]
 
 
 async def _differences(
