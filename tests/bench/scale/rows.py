@@ -69,6 +69,7 @@ async def topics(rig, count):
     with rig.cpu("create, s"):
         await rig.admin.create_topics([NewTopic(name=f"t{each}", partitions=1) for each in range(count)])
         await rig.in_sync()
+        await rig.admin.list_offsets({(f"t{each}", 0): "latest" for each in range(count)})
     began_s = time.process_time()
     with rig.cpu("first write to each, coordinator, s", [rig.cluster.coordinator]):
         async with Producer(rig.bootstrap) as producer:
