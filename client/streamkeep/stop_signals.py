@@ -8,19 +8,18 @@ from __future__ import annotations
 import os
 import signal
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
 
 _replaced: dict[int, Any] = {}
-"""The default handler of each signal that this module is handling."""
+"""The earlier handler of each signal that this module is handling."""
 _forking = threading.local()
 
 
-@contextmanager
-def handling_stop_signals(on_signal: Callable[[], None]) -> Iterator[Callable[[], None]]:
+def handling_stop_signals(on_signal: Callable[[], None]) -> AbstractContextManager[Callable[[], None]]:
     """Make SIGTERM and SIGINT call `on_signal` during the block. Yields a function that ends this early.
 
     It does nothing outside the main thread, and leaves the program's own handlers in place.
@@ -29,6 +28,15 @@ def handling_stop_signals(on_signal: Callable[[], None]) -> Iterator[Callable[[]
     numbers = [
         each for each in (signal.SIGINT, signal.SIGTERM) if is_main and signal.getsignal(each) in _DEFAULTS
     ]
+    return handling_signals(numbers, lambda _number: on_signal())
+
+
+@contextmanager
+def handling_signals(
+    signals: Iterable[int], on_signal: Callable[[int], None]
+) -> Iterator[Callable[[], None]]:
+    """Replace the handlers of these signals during the block. Yields a function that ends this early."""
+    numbers = list(signals)
 
     def restore() -> None:
         while numbers:
@@ -37,15 +45,15 @@ def handling_stop_signals(on_signal: Callable[[], None]) -> Iterator[Callable[[]
     try:
         for number in list(numbers):
             _replaced[number] = signal.getsignal(number)
-            signal.signal(number, lambda *_: on_signal())
+            signal.signal(number, lambda caught, _frame: on_signal(caught))
         yield restore
     finally:
         restore()
 
 
 def _restore(number: int) -> None:
-    if (default := _replaced.get(number)) is not None:
-        signal.signal(number, default)
+    if (earlier := _replaced.get(number)) is not None:
+        signal.signal(number, earlier)
         _replaced.pop(number, None)
 
 

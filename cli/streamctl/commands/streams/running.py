@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import signal
 import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Literal
 
@@ -16,6 +15,7 @@ from streamctl.ui.output import is_colourful, note
 from streamctl.ui.progress import status_line
 from streamctl.ui.sdk_log import showing_sdk_warnings
 from streamkeep.security import ClientSecurity
+from streamkeep.stop_signals import handling_signals
 from streamkeep.streams import App, Metrics, ProcessingError
 
 REPORT_S = 0.5
@@ -57,15 +57,13 @@ def stopping_on_signals(stop: Callable[[], None]) -> Iterator[list[int]]:
     """
     received: list[int] = []
 
-    def on_signal(number: int, _frame: object) -> None:
+    def on_signal(number: int) -> None:
         if received:
             raise KeyboardInterrupt
         received.append(number)
         stop()
 
-    with ExitStack() as handlers:
-        for number in heeded_signals():
-            handlers.callback(signal.signal, number, signal.signal(number, on_signal))
+    with handling_signals(heeded_signals(), on_signal):
         yield received
 
 
