@@ -119,7 +119,7 @@ class HandlerPool:
     def _ended(self, task: asyncio.Task[None]) -> None:
         slot = self._tasks.pop(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            if not isinstance(error, KeyboardInterrupt | SystemExit):  # asyncio has raised those already.
+            if not isinstance(error, KeyboardInterrupt):  # asyncio has raised that already.
                 self._give_up(error)
             self._member.stop()
         elif not (self._is_cancelling or self._member.stopped.is_set()):
@@ -236,6 +236,9 @@ class HandlerPool:
                     slot.abandoned = job
         except Exception as error:
             self._failed(job, error)
+        except SystemExit as error:  # `run` raises it once the job's failure is stored.
+            self._failed(job, error)
+            self._give_up(error)
         except GeneratorExit:  # The event loop is gone.
             raise
         except BaseException as error:

@@ -33,7 +33,7 @@ _EXCERPTS = ((64 * KIB, 4_000), (4 * KIB, 400), (64, 40))
 its error.
 """
 _SETTINGS_S = 1.0
-"""How long the topic's settings are trusted, and how long a letter waits for them."""
+"""How long a letter waits for the topic's settings."""
 
 
 class LetterWriter:
@@ -49,7 +49,8 @@ class LetterWriter:
         self._preparing = asyncio.Lock()
         self._has_topic = False
         self._keeps_timestamps = False
-        self._settings_expire_s = float("-inf")
+        self._lookups = 0
+        """How many lookups of the topic's settings have begun."""
 
     async def write(self, job: AnyJob, cause: Cause, error: BaseException) -> None:
         """Write the job to the dead-letter topic and wait for the acknowledgement. Raises StreamkeepError on
@@ -102,13 +103,15 @@ class LetterWriter:
             await self._producer.close(timeout_ms=0)
 
     async def _prepare(self) -> Producer:
+        earlier_lookups = self._lookups
         async with self._preparing:
             if not self._has_topic:
                 await self._create_if_missing()
                 self._has_topic = True
-            if self._client.clock.monotonic() >= self._settings_expire_s:
+            if self._lookups == earlier_lookups:  # Letters that have waited together share one.
+                self._lookups += 1
+                self._keeps_timestamps = False
                 self._keeps_timestamps = await self._is_timeless()
-                self._settings_expire_s = self._client.clock.monotonic() + _SETTINGS_S
             if self._producer is None:
                 self._producer = Producer(self._client)
             await self._producer.start()

@@ -111,6 +111,8 @@ def _problems(queue: HostedQueue) -> Iterator[str]:
                 f"jobs expire before they are due: delay_ms is {delay_ms}, but the retention_ms of topic "
                 f"{queue.topic.name} is only {settings.retention_ms}"
             )
+    if (letters := queue.dead_letter_topic) is not None and TopicSettings.of(letters.settings).compacts:
+        yield f"topic {letters.name} is compacted, so it keeps only the last dead letter of each key"
     for partition, source in queue.reader.sources.items():
         if source.problem:
             yield f"cannot read {queue.name_of(partition)}: {source.problem}"

@@ -246,7 +246,7 @@ class Dispatcher:
             for start, end in consecutive(missing):
                 self._wait(each._replace(start=start, end=end), "released")
 
-    def remove(self, member_ids: Iterable[str], now_ms: int) -> None:
+    def remove(self, member_ids: Iterable[str]) -> None:
         """Forget members that were removed from the group, and make their records available again.
 
         Each of those records counts a loss. It is blamed for a crash only if its member held nothing else.
@@ -258,11 +258,10 @@ class Dispatcher:
         if any(counts.values()):
             for each in [each for each in self.state if each.state in counts]:
                 crashes, suspicions, tried = each.history
-                tried = self._workers.tried_after(tried, each.state)
-                history = History(crashes + (counts[each.state] == 1), suspicions + 1, tried)
-                self._wait(
-                    each._replace(losses=each.losses + 1, history=history), "lost", min(each.time_ms, now_ms)
-                )
+                if counts[each.state] == 1:
+                    crashes, tried = crashes + 1, self._workers.tried_after(tried, each.state)
+                history = History(crashes, suspicions + 1, tried)
+                self._wait(each._replace(losses=each.losses + 1, history=history), "lost")
 
     def _wait(self, each: Range, outcome: str, due_ms: int = 0) -> None:
         self.outcomes[outcome] += each.end - each.start

@@ -103,6 +103,10 @@ class HostedQueue:
         return self._environment.topics.image.topics.get(self.state.header.topic_id)
 
     @property
+    def dead_letter_topic(self) -> TopicImage | None:
+        return self._environment.topics.image.topics.get(self.state.header.dead_letters_id)
+
+    @property
     def is_extended(self) -> bool:
         """Whether the cluster's feature level allows storing totals, and the history of each record."""
         return self._environment.topics.image.feature_level >= RECOVERY_FEATURE_LEVEL
@@ -243,7 +247,7 @@ class HostedQueue:
             member_id: link for member_id, link in self.links.items() if self._settle(member_id, link, now_ms)
         }
         responses = [(link, self._answer(member_id), 0) for member_id, link in answers.items()]
-        self._forget_departed(now_ms)
+        self._forget_departed()
         ready = {
             each: link for each, link in self.links.items() if link.held is None and self.is_connected(each)
         }
@@ -287,7 +291,7 @@ class HostedQueue:
         response.queue.settled = self.state.holders[member_id].settled
         return response
 
-    def _forget_departed(self, now_ms: int) -> None:
+    def _forget_departed(self) -> None:
         """Make the records that are leased to removed members available for delivery again.
 
         A member is skipped while an open transaction may still acknowledge some of its records.
@@ -295,7 +299,7 @@ class HostedQueue:
         members = self.group.members
         self.links = {member_id: link for member_id, link in self.links.items() if member_id in members}
         self.dispatcher.remove(
-            [each for each in self.state.holders if each not in members and not self.staged(each)], now_ms
+            [each for each in self.state.holders if each not in members and not self.staged(each)]
         )
 
     def _leases(self, turn: Turn) -> Iterator[Outgoing]:

@@ -33,7 +33,6 @@ class Worker:
     """A member that takes records, and what it can still take in the current turn."""
 
     member_id: str
-    since_ms: int
     number: int = 0
     leased: int = 0
     room: int = 0
@@ -62,7 +61,7 @@ class Workers:
     def begin(self, offers: Mapping[str, Offer], now_ms: int) -> None:
         """Start a turn. `offers` has every member that wants records, even if it has no room now."""
         state, known = self._state, self._workers
-        self._workers = {each: known.get(each) or Worker(each, now_ms) for each in offers}
+        self._workers = {each: known.get(each) or Worker(each) for each in offers}
         self._now_ms, self._bits, self._isolating = now_ms, 0, 0
         self._max_failures = min((each.max_failures for each in offers.values()), default=0)
         self._max_losses = min((each.max_losses for each in offers.values()), default=0)
@@ -129,27 +128,23 @@ class Workers:
 
     def _candidates(self, each: Range) -> list[Worker]:
         """Return the open workers that may have these records, in the order in which they are served."""
-        if not each.history.tried or not (untried := self._untried(each)):
+        if not each.history.tried:
             return list(self.open)
+        untried = self._bits & ~each.history.tried
+        if each.history.crashes and each.history.crashes + 1 == self._max_losses:
+            # A worker that keeps crashing returns as a new member, so the last chance goes to the oldest.
+            known = (self._workers[one] for one in self._state.holders if one in self._workers)
+            oldest = next((one for one in known if holder_bit(one.number) & (untried or self._bits)), None)
+            return [oldest] if oldest in self.open else []
         found = [one for one in self.open if holder_bit(one.number) & untried]
         return found if found or not self._may_repeat(each, untried.bit_count()) else list(self.open)
-
-    def _untried(self, each: Range) -> int:
-        untried = self._bits & ~each.history.tried
-        if not each.history.crashes:
-            return untried
-        # A worker that keeps crashing returns as a new member, so those from before the crash come first.
-        older = {holder_bit(one.number) for one in self._workers.values() if one.since_ms <= each.time_ms}
-        return untried & sum(older) or untried
 
     def _may_repeat(self, each: Range, untried_count: int) -> bool:
         """Return whether a worker may try a record again, because the others are busy.
 
         An attempt is kept for each of the others, since any one of them may be the only healthy one.
         """
-        failures, crashes = each.failures, each.history.crashes
-        if failures and self._now_ms - each.time_ms < RETRY_PATIENCE_MS:
-            return False
-        return (not failures or self._max_failures - failures > untried_count) and (
-            not crashes or self._max_losses - crashes > untried_count
-        )
+        if not each.failures or not untried_count:
+            return True
+        has_waited = self._now_ms - each.time_ms >= RETRY_PATIENCE_MS
+        return has_waited and self._max_failures - each.failures > untried_count
