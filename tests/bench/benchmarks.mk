@@ -18,7 +18,7 @@ bench-fleet: setup ## Many small producers beside the last release and Kafka (RA
 bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none runs without it)
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)
 
-bench-queues: setup ## Work queues beside NATS JetStream and RabbitMQ; needs micromamba (JOBS, ROUNDS, PEERS=none)
+bench-queues: setup ## Work queues beside NATS JetStream, RabbitMQ and Celery; needs micromamba (JOBS, ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.queues $(if $(JOBS),--jobs $(JOBS)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
 
 # FILE is the year's flights.csv.gz. Without it, the demo's January is repeated.

@@ -4,6 +4,8 @@ One Python process works through a backlog of 100-byte jobs with an empty handle
 separately, without waiting for the confirmation. Every worker prefetches up to 5,000 jobs. Each system runs
 alone, and its best round counts; the first round warms it up.
 
+A second comparison runs the empty handler in two child processes, beside Celery's prefork pool on RabbitMQ.
+
 The systems do not give the same guarantee when the clock stops. Streamkeep has flushed every lease and
 acknowledgement to three disks. NATS reports that no acknowledgement is pending, but has not flushed them.
 RabbitMQ cannot confirm acknowledgements, so it has only answered a later request on the same channel.
@@ -23,15 +25,28 @@ from pathlib import Path
 
 from streamkeep import Client, QueueConsumer
 from tests.acceptance.queues import Stage, numbered
-from tests.bench.peers.queue_servers import install, nats_cluster, once_ready, rabbitmq_cluster
+from tests.bench.peers.queue_servers import (
+    START_TIMEOUT_S,
+    celery_worker,
+    install,
+    nats_cluster,
+    once_ready,
+    publish_celery_tasks,
+    rabbitmq_cluster,
+)
 from tests.support.processes.cluster import Cluster
+from tests.support.queue_handlers import nothing
 
 VALUE = b"x" * 100
 PREFETCH = 5_000
 PUBLISHED_AT_ONCE = 2_000
 KEYS = 100_000
 RABBITMQ_SHARE = 5
-"""RabbitMQ gets this many times fewer jobs, because its rounds would otherwise take minutes."""
+"""RabbitMQ and child processes get this many times fewer jobs, because their rounds would otherwise take
+minutes.
+"""
+PROCESSES = 2
+POLL_S = 0.02
 
 
 def servers_cpu_s():
@@ -76,6 +91,19 @@ class Stopwatch:
         return self.jobs / wall_s, cpu_s / self.jobs * 1e6, servers_s / self.jobs * 1e6
 
 
+async def polled_rate(count_left):
+    """Return the jobs a second of a worker whose handlers run elsewhere, once it has begun."""
+    total = await count_left()
+    while (first := await count_left()) == total:
+        await asyncio.sleep(POLL_S)
+    if not first:
+        raise SystemExit("the jobs were gone before they could be timed; use more JOBS")
+    began_s = time.perf_counter()
+    while await count_left():
+        await asyncio.sleep(POLL_S)
+    return first / (time.perf_counter() - began_s)
+
+
 # --- Streamkeep ---
 
 
@@ -91,6 +119,20 @@ async def streamkeep_round(stage, jobs, order):
     async with QueueConsumer(stage.client, stage.name, queue=stage.name, order=order) as queue:
         await queue.run(handle, concurrency=50)
         return watch.result()
+
+
+async def processes_round(stage, jobs):
+    async def count_left():
+        if running.done():
+            running.result()
+        return jobs - queue.metrics().acknowledged
+
+    await stage.fill([VALUE] * jobs)
+    async with QueueConsumer(stage.client, stage.name, queue=stage.name) as queue:
+        running = asyncio.create_task(queue.run(nothing, processes=PROCESSES))
+        rate = await polled_rate(count_left)
+    await running
+    return rate
 
 
 async def pause_after_host_kill(stage):
@@ -136,8 +178,10 @@ async def streamkeep(folder, jobs, rounds):
         stage = partial(Stage, cluster, client, folder)
         plain = [await streamkeep_round(stage(f"plain-{n}"), jobs, None) for n in range(rounds)]
         ordered = [await streamkeep_round(stage(f"ordered-{n}"), jobs, "key") for n in range(rounds)]
+        few = jobs // RABBITMQ_SHARE
+        in_children = [await processes_round(stage(f"children-{n}"), few) for n in range(rounds)]
         pauses_s = await pause_after_worker_kill(stage("worker")), await pause_after_host_kill(stage("host"))
-    return max(plain), max(ordered), pauses_s
+    return max(plain), max(ordered), max(in_children), pauses_s
 
 
 # --- the peers ---
@@ -189,6 +233,23 @@ async def rabbitmq_round(urls, name, jobs):
         return watch.result()
 
 
+async def celery_round(folder, url, name, jobs):
+    """Count a job as done once the worker has fetched it, which favours Celery by its prefetch."""
+    import aio_pika
+
+    async def count_left():
+        return (await queue.declare()).message_count
+
+    name = f"celery-{name}"
+    publish_celery_tasks(url, name, jobs)
+    async with await aio_pika.connect(url) as connection, asyncio.timeout(START_TIMEOUT_S):
+        queue = await (await connection.channel()).declare_queue(name, passive=True)
+        while await count_left() < jobs:
+            await asyncio.sleep(POLL_S)
+        with celery_worker(folder, url, name, PROCESSES):
+            return await polled_rate(count_left)
+
+
 async def best_of(run_round, address, jobs, rounds):
     return max([await run_round(address, f"jobs{number}", jobs) for number in range(rounds)])
 
@@ -205,8 +266,9 @@ def against(is_met, target):
 
 
 async def main(folder, options):
-    plain, ordered, (worker_s, host_s) = await streamkeep(folder, options.jobs, options.rounds)
+    plain, ordered, in_children, (worker_s, host_s) = await streamkeep(folder, options.jobs, options.rounds)
     rates = show("Streamkeep", plain), show("Streamkeep, key order", ordered)
+    print(f"{f'Streamkeep, processes={PROCESSES}':<24}{in_children:>10,.0f} jobs/s", flush=True)
     print(
         f"jobs flow again {host_s:.2f} s after the host is killed, "
         f"{worker_s:.2f} s after a worker {against(max(worker_s, host_s) <= 1, '1 s')}",
@@ -220,6 +282,9 @@ async def main(folder, options):
         with rabbitmq_cluster(folder) as urls:
             result = await best_of(rabbitmq_round, urls, jobs // RABBITMQ_SHARE, rounds)
             rabbitmq = show("RabbitMQ quorum queue", result)
+            celery = await best_of(partial(celery_round, folder), urls[0], jobs // RABBITMQ_SHARE, rounds)
+            print(f"{'Celery, prefork':<24}{celery:>10,.0f} jobs/s", flush=True)
+        print(f"processes: {in_children / celery:.1f} times Celery {against(in_children >= 5 * celery, 5)}")
         for name, rate, target in zip(("unordered", "key order"), rates, (5, 2), strict=True):
             ratio = rate / max(nats, rabbitmq)
             print(f"{name}: {ratio:.1f} times the better peer {against(ratio >= target, target)}")

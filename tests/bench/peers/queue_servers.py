@@ -1,4 +1,4 @@
-"""Three-node clusters of NATS JetStream and RabbitMQ on loopback, and their Python clients.
+"""Three-node clusters of NATS JetStream and RabbitMQ on loopback, their Python clients, and Celery.
 
 RabbitMQ comes from conda-forge, NATS from the PATH or Debian, and the clients from PyPI, all into .bench/.
 """
@@ -18,6 +18,7 @@ from tests.support.source import ROOT
 PREFIX = ROOT / ".bench" / "queues"
 CLIENTS = ROOT / ".bench" / "queue-clients"
 NATS = ROOT / ".bench" / "nats"
+CELERY_APP = "tests.bench.peers.celery_app"
 NODES = 3
 START_TIMEOUT_S = 600
 
@@ -35,9 +36,9 @@ def install():
         NATS.mkdir(parents=True, exist_ok=True)
         subprocess.run(["apt-get", "download", "nats-server"], cwd=NATS, check=True)
         subprocess.run(["dpkg", "-x", max(NATS.glob("*.deb")), NATS], check=True)
-    if not CLIENTS.exists():
+    if not (CLIENTS / "celery").exists():
         pip = [sys.executable, "-m", "uv", "pip", "install", "-q", "--no-cache", "--python", sys.executable]
-        subprocess.run([*pip, "--target", CLIENTS, "nats-py", "aio-pika"], check=True)
+        subprocess.run([*pip, "--target", CLIENTS, "nats-py", "aio-pika", "celery"], check=True)
     sys.path.append(str(CLIENTS))
 
 
@@ -111,6 +112,25 @@ def rabbitmq_cluster(folder):
                 _running([PREFIX / "bin" / "rabbitmq-server"], home / "out.log", **shared, **environment)
             )
         yield [f"amqp://guest:guest@127.0.0.1:{port}/" for port in ports]
+
+
+def _celery(url, queue, *arguments):
+    """Return the command and the environment that run Python with Celery, for `celery_app.py`."""
+    environment = {"PYTHONPATH": f"{CLIENTS}:{ROOT}", "BENCH_BROKER": url, "BENCH_QUEUE": queue}
+    return [sys.executable, "-m", *arguments], environment
+
+
+def publish_celery_tasks(url, queue, count):
+    command, environment = _celery(url, queue, CELERY_APP, str(count))
+    subprocess.run(command, env={**os.environ, **environment}, check=True)
+
+
+def celery_worker(folder, url, queue, processes):
+    """Return a context manager that runs a worker with a prefork pool."""
+    options = ["--pool=prefork", f"--concurrency={processes}", "--loglevel=ERROR"]
+    options += ["--without-gossip", "--without-mingle", "--without-heartbeat"]
+    command, environment = _celery(url, queue, "celery", "-A", CELERY_APP, "worker", *options)
+    return _running(command, folder / f"celery-{queue}.log", **environment)
 
 
 async def once_ready(attempt):
