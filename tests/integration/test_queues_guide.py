@@ -18,7 +18,7 @@ from tests.support.documents import ROOT, TIMEOUT_S, Typist, blocks
 
 pytestmark = pytest.mark.process
 
-SETUP, SHOP, WORKER, SERVERS, REQUESTS, DEAD, DEAD_OUTPUT, ASYNC_WORKER, SHOUT = blocks(
+SETUP, SHOP, WORKER, SERVERS, REQUESTS, DEAD, DEAD_OUTPUT, ASYNC_WORKER, PRIMES, PAY_ONCE, SHOUT = blocks(
     "docs/guides/queues.md"
 )
 
@@ -30,7 +30,7 @@ def typist(tmp_path_factory):
     try:
         for line in SETUP.commands():
             typist.shell(line)
-        for program in (SHOP, WORKER, ASYNC_WORKER, SHOUT):
+        for program in (SHOP, WORKER, ASYNC_WORKER, PRIMES, PAY_ONCE, SHOUT):
             typist.write(program)
         yield typist
     finally:
@@ -106,6 +106,34 @@ def test_the_transactional_worker_does_what_the_guide_says(typist):
     (typist.home / "shout.py").write_text((typist.home / "shout.py").read_text().replace("3_000", "600_000"))
     with running(typist, ".venv/bin/python shout.py"):
         assert typist.shell(".venv/bin/streamctl consume shouts -c 1") == "HELLO\n"
+
+
+def test_the_worker_with_processes_does_what_the_guide_says(typist):
+    new_topic(typist, "limits", "100")
+    assert typist.shell(".venv/bin/python primes.py") == "25 primes below 100\n"
+
+
+PAYING_WORKER = """
+import os, sqlite3
+from pay_once import pay
+from streamkeep.blocking import QueueConsumer
+from streamkeep.serializers import JSON
+
+def pay_and_fail(job):
+    pay(job)
+    if job.delivery_count == 1:
+        job.retry(after_ms=0)
+
+with QueueConsumer(os.environ["STREAMKEEP_BOOTSTRAP"], "pay", queue="pay", value_serializer=JSON) as queue:
+    queue.run(pay_and_fail, until="empty")
+    print(queue.metrics().received, *sqlite3.connect("payments.db").execute("SELECT cents FROM payments"))
+"""
+
+
+def test_the_recipe_for_repetitions_pays_once(typist):
+    new_topic(typist, "pay", """'{"cents": 5}'""")
+    (typist.home / "paying.py").write_text(PAYING_WORKER)
+    assert typist.shell(".venv/bin/python paying.py") == "2 (5,)\n"
 
 
 STUCK_WORKER = """

@@ -161,7 +161,7 @@ class Run:
     def settle_foreign_records(self):
         everything = pack_ranges((partition, 0, 10_000) for partition in PARTITIONS)
         self.dispatcher.settle("stranger", Settlement(number=1, acknowledged=everything), self.now_ms)
-        self.dispatcher.remove(["stranger"], self.now_ms)
+        self.dispatcher.remove(["stranger"])
 
     def reconnect(self):
         member, kept = self.rng.choice(MEMBERS), []
@@ -179,7 +179,7 @@ class Run:
                 entry.holder, entry.losses, entry.suspicions = "", entry.losses + 1, entry.suspicions + 1
                 entry.crashes += len(held) == 1
             self.last_settlements.pop(member, None)
-            self.dispatcher.remove([member], self.now_ms)
+            self.dispatcher.remove([member])
 
     def wait(self):
         self.now_ms += self.rng.randint(1, 200)
@@ -254,7 +254,7 @@ class Run:
             pass
         self.log.misses = True
         available = [self.unfinished[each] for each in self.unfinished if self.is_available(each)]
-        if any(each.suspicions >= 2 for each in available):  # Members wait until they can run these alone.
+        if self.dispatcher.state.suspects[WAITING]:  # Members wait until they can run these alone.
             return
         busy = (
             len(self.held_by(each)) >= room or self.holds_suspect(each)

@@ -1,4 +1,4 @@
-"""The eight invariants of a queue, checked against what its workers and hosts do.
+"""The invariants of a queue, checked against what its workers and hosts do. `ordeal` has two more.
 
 Records are identified by their partition and offset, and a delivery by those and its `delivery_count`. The
 checks run inside the simulated processes, so the first violation is kept for the story to raise.
@@ -11,9 +11,9 @@ from unittest.mock import patch
 
 from streamkeep.queues.jobs import state_of
 from streamkeep.queues.member import QueueMember
-from streamkeep.queues.settlements import Settlements
+from streamkeep_broker.groups.queues.describe import describe_queue
 from streamkeep_broker.groups.queues.hosted import HostedQueue
-from streamkeep_common.queues import offsets_in, unpack_ranges
+from streamkeep_common.queues import DEAD_LETTERS, offsets_in, unpack_ranges
 from tests.sim.violation import InvariantError
 
 COMPLETE = "every committed record is processed or has a dead letter, and no aborted one is delivered"
@@ -26,6 +26,7 @@ REPLAYED = "a new host has a state that the previous one wrote, no older than th
 EXACTLY_ONCE = "with transactions, each input has exactly one committed result"
 LETTER_FIRST = "a job is settled as dead only after its letter is stored"
 PROCESSED = "only a job whose handler succeeded is acknowledged"
+ACCOUNTED = "the counts of a description add up to the records produced"
 
 ABORTED = b"aborted"
 
@@ -42,6 +43,8 @@ class Ledger:
         self.note = note
         self._count_letters, self._dead = count_letters, 0
         self.written = set()
+        self.other_offsets = 0
+        """How many offsets of the topic are aborted records or markers."""
         self.succeeded = {}
         """The value of each delivery whose handler ran to its end."""
         self._is_ordered, self._delay_ms = order == "key", delay_ms
@@ -60,8 +63,14 @@ class Ledger:
         if self._violation is not None:
             raise self._violation
 
-    def check_end(self, letters, results):
-        """`results` is None unless the workers use transactions."""
+    def check_end(self, letters, results, info):
+        """`results` is None unless the workers use transactions. `info` describes the drained queue."""
+        # A crash can repeat a letter, or leave one for a job that succeeds later.
+        lettered, never_done = set(letters), set(letters) - set(self.succeeded.values())
+        buried = len(self.written) - info.acknowledged - info.expired - info.superseded
+        self.require(
+            len(never_done) <= buried <= len(lettered) and info.dead == len(letters), ACCOUNTED, info
+        )
         missing = self.written - set(self.succeeded.values()) - set(letters)
         self.require(not missing, COMPLETE, sorted(missing))
         if results is not None:
@@ -132,9 +141,20 @@ class Ledger:
 
     def wrote(self, queue, slot):
         self.note("snapshot written" if slot == 0 else "change written")
+        self._check_counts(queue)
         self._states.append(_canonical(queue.state))
         number = len(self._states) - 1
         queue._store.when_stored(lambda: setattr(self, "_last_stored", max(self._last_stored, number)))
+
+    def _check_counts(self, queue):
+        """Letters are counted late, so the jobs that workers have settled as dead stand in for them."""
+        info = describe_queue(queue, 0)
+        ends = [
+            each.high_watermark for number, each in queue.reader.sources.items() if number != DEAD_LETTERS
+        ]
+        unfinished = info.backlog + info.leased + info.waiting + info.blocked
+        missing = sum(ends) - unfinished - info.acknowledged - info.expired - info.superseded
+        self.require(info.is_incomplete or 0 <= missing <= self._dead + self.other_offsets, ACCOUNTED, info)
 
     def loaded(self, queue):
         state = _canonical(queue.state)
@@ -176,23 +196,23 @@ def _worker_hooks(ledger):
             ledger.settled(job, "staged")
         return ranges
 
-    def answer(correct, settlements, number, now_s):
-        for settlement, _ in settlements._unanswered:
-            if settlement.number <= number:
+    def receive(correct, member, response):
+        for settlement, _ in member._settlements._unanswered:
+            if settlement.number <= response.queue.settled:
                 ledger.answered(settlement)
-        return correct(settlements, number, now_s)
+        correct(member, response)
 
     on_member = {"_receive_lease": receive_lease, "_finish": finish, "_give_up_jobs": give_up_jobs}
-    return {QueueMember: {**on_member, "stage": stage}, Settlements: {"answer": answer}}
+    return {QueueMember: {**on_member, "stage": stage, "receive": receive}}
 
 
 def _host_hooks(ledger):
     def leases(correct, queue, turn):
         return [(ledger.checked_link(queue, *each[:2]), *each[1:]) for each in correct(queue, turn)]
 
-    def forget_departed(correct, queue, now_ms):
+    def forget_departed(correct, queue):
         before = len(queue.state.holders)
-        correct(queue, now_ms)
+        correct(queue)
         ledger.removed(before - len(queue.state.holders))
 
     def append(correct, queue, slot, value):
@@ -214,15 +234,19 @@ def _host_hooks(ledger):
 
 
 @contextmanager
-def watching(ledger):
-    """Report to the ledger what the shipping classes do."""
+def watching(ledger, queue):
+    """Report to the ledger what the shipping classes do for the queue of this name."""
     hooks = _worker_hooks(ledger) | _host_hooks(ledger)
     with ExitStack() as stack:
         for owner, methods in hooks.items():
             for name, hook in methods.items():
-                stack.enter_context(patch.object(owner, name, _around(getattr(owner, name), hook)))
+                stack.enter_context(patch.object(owner, name, _around(getattr(owner, name), hook, queue)))
         yield
 
 
-def _around(correct, hook):
-    return lambda *arguments: hook(correct, *arguments)
+def _around(correct, hook, queue):
+    def call(owner, *arguments):
+        name = owner.group.name if isinstance(owner, HostedQueue) else owner.queue
+        return hook(correct, owner, *arguments) if name == queue else correct(owner, *arguments)
+
+    return call

@@ -7,9 +7,11 @@ from unittest.mock import patch
 from streamkeep.queues import letters
 from streamkeep.queues.handlers import HandlerPool
 from streamkeep_broker.groups.queues.dispatcher import Dispatcher
+from streamkeep_broker.groups.queues.frames import Frame
 from streamkeep_broker.groups.queues.hosted import HostedQueue
 from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.state import NO_KEY
+from streamkeep_broker.groups.queues.workers import Workers
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_proto.v1.group_records_pb2 import QueueSlot
 from tests.sim.mutant import Mutant, look_with
@@ -26,7 +28,7 @@ def in_queue_programs(seed):
 
 async def send_before_stored(self, correct=HostedQueue._store_change):
     try:
-        self._journal.write(self._append)
+        self._write()
     except StreamkeepError:
         await correct(self)
 
@@ -97,6 +99,29 @@ MUTANTS = (
         HandlerPool,
         "_call_in_time",
         trust_every_return,
+        look=in_queue_programs,
+    ),
+    _mutant(
+        "unfound-jobs-uncounted",
+        "a new host counts only the blocked jobs that it has found again",
+        Dispatcher,
+        "blocked_total",
+        property(lambda self: self.blocked_count),
+    ),
+    _mutant(
+        "retry-to-any-worker",
+        "a retry may go to the worker that has just failed it",
+        Workers,
+        "tried_after",
+        lambda self, tried, number: 0,
+        look=in_queue_programs,
+    ),
+    _mutant(
+        "compressed-size-cached",
+        "a host weighs its decoded batches by their compressed size",
+        Frame,
+        "decoded_bytes",
+        property(lambda self: self.size_bytes),
         look=in_queue_programs,
     ),
 )

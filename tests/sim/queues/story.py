@@ -27,6 +27,7 @@ from tests.sim.programs.queue_program import (
     is_expected_end,
 )
 from tests.sim.queues.ledger import ABORTED, COMPLETE, Ledger, watching
+from tests.sim.queues.ordeal import CACHE_BYTES, Ordeal, measuring_memory
 from tests.sim.seed_run import Result, run_story, trouble
 from tests.sim.whole_cluster import WholeCluster
 
@@ -41,9 +42,11 @@ PROGRAMS_REQUIRED = (
     *(f"failed in {each}" for each in (*PLAIN_SHAPES, "transaction")),
     *(f"job {each}" for each in ("acknowledged", "retried", "released", "dead", "staged")),
     "lost job delivered",
+    "faulty worker failed a job",
+    "job killed its worker",
 )
 REQUIRED = (
-    *PROGRAMS_REQUIRED[-6:],
+    *PROGRAMS_REQUIRED[-8:],
     *("queue host killed", "topic leader killed", "queue host isolated", "power cut", "stopped", "split"),
     *("snapshot written", "queue loaded with unfinished records"),
 )
@@ -146,10 +149,14 @@ class QueuesWorld:
             await (trouble(self, CLUSTER_FAULTS, self.rng) if self.is_faulty else asyncio.sleep(FAULTY_S / 2))
             self.is_healed = True
             await writing
-            await self._drain()
+            info = await self._drain()
             restarting.cancel()
             results = await self._read(OUTPUT) if self.is_transactional else None
-            self.ledger.check_end(await self._read(f"{QUEUE}.dead"), results)
+            self.ledger.check_end(await self._read(f"{QUEUE}.dead"), results, info)
+            for worker in self.workers:
+                worker.kill()
+            await Ordeal(self).play()
+            self._raise_failure()
 
     async def _prepare(self):
         self.admin = Admin(self.client)
@@ -161,6 +168,7 @@ class QueuesWorld:
                 transaction = await producer.begin_transaction()
                 await transaction.send_and_wait(INPUT, ABORTED)
                 await transaction.abort()
+            self.ledger.other_offsets = 2
         await self.admin.create_queue(
             QUEUE, INPUT, order=self.options["order"], delay_ms=self.options["delay_ms"]
         )
@@ -192,18 +200,22 @@ class QueuesWorld:
             worker.start()
 
     async def _drain(self):
-        """Wait until two descriptions in a row, a heartbeat apart, show no unfinished record."""
+        """Wait until two descriptions in a row, a heartbeat apart, show no unfinished record. Returns one."""
         calm, info, deadline_s = 0, None, self.simulation.loop.time() + DRAIN_S
         while calm < 2:
             await asyncio.sleep(0.6)
             with suppress(StreamkeepError):
                 info = await self.admin.describe_queue(QUEUE)
                 is_done = info.backlog + info.leased + info.waiting + info.blocked == 0 and not info.problems
-                calm = calm + 1 if is_done else 0
+                calm = calm + 1 if is_done and not info.is_incomplete else 0
             self.ledger.require(self.simulation.loop.time() < deadline_s, COMPLETE, info)
             self.ledger.raise_violation()
-            if errors := [*self.cluster.failures, *self.surprises]:
-                raise AssertionError(f"a process raised {errors[0]!r}") from errors[0]
+            self._raise_failure()
+        return info
+
+    def _raise_failure(self):
+        if errors := [*self.cluster.failures, *self.surprises]:
+            raise AssertionError(f"a process raised {errors[0]!r}") from errors[0]
 
     async def _read(self, topic):
         async with Consumer(self.client) as reader:
@@ -283,7 +295,7 @@ CLUSTER_FAULTS = {
 
 async def story(simulation, *, is_faulty):
     world = QueuesWorld(simulation, is_faulty=is_faulty)
-    with watching(world.ledger):
+    with watching(world.ledger, QUEUE), measuring_memory(world.ledger):
         await world.play()
     return Result.of(simulation)
 
@@ -298,7 +310,7 @@ def shortened():
         patch.object(seed_run, "PAUSE_S", (0.3, 2.0)),
         patch.object(journal, "SLOTS", 8),
         patch.object(frames, "SMALL_FRAME_BYTES", 150),
-        patch.object(frames.FrameCache.__init__, "__defaults__", (6_000,)),
+        patch.object(frames.FrameCache.__init__, "__defaults__", (CACHE_BYTES,)),
     ):
         yield
 
