@@ -164,7 +164,7 @@ async def _overdue(
     running = [view for view in views if view.info.members and view.lag]
     behind = {view.info.group: [each for each in view.partitions if each.lag] for view in running}
     ends = {_name(each): (each.end or 0) - each.trailing_markers for own in behind.values() for each in own}
-    since = AtTime(cluster.client.clock.now_ms() - BEHIND_MS)
+    since = AtTime((now_ms := cluster.client.clock.now_ms()) - BEHIND_MS)
     found = (await cluster.admin.list_offsets(dict.fromkeys(ends, since))).succeeded
     recent = {name: found[name].offset if name in found else -1 for name in ends}
 
@@ -173,7 +173,7 @@ async def _overdue(
         return lag_of(positions, ends, recent).is_behind
 
     return {
-        view.info.group: obstacle_of(view.info, commits[view.info.group])
+        view.info.group: obstacle_of(view.info, commits[view.info.group], now_ms)
         for view in running
         if is_behind(behind[view.info.group])
     }

@@ -11,6 +11,7 @@ from streamctl.reports.problems import Lasting, Problem
 from streamctl.text import counted, seconds_text
 from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
+from streamkeep_common.queues import PROTOCOL_TYPE as QUEUE_PROTOCOL_TYPE
 from streamkeep_common.topics import INTERNAL_PREFIX
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 
 BEHIND_MS = 60_000
 """A consumer group is reported as behind once its oldest unread record is this old."""
+STUCK_MS = 60_000
+"""A group that is behind is stuck once a member has been busy, or nothing was committed, for this long."""
 SAMPLE_INTERVAL_S = 1.0
 
 _SINK_GROUPS = "connect."
@@ -66,7 +69,7 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
     infos, commits = described.succeeded, committed.succeeded
     read = {name: (*assigned_to(infos[name]), *commits[name]) for name in infos if name in commits}
     partitions = {each for own in read.values() for each in own}
-    since = AtTime(cluster.client.clock.now_ms() - BEHIND_MS)
+    since = AtTime((now_ms := cluster.client.clock.now_ms()) - BEHIND_MS)
     found = await asyncio.gather(
         admin.list_offsets(dict.fromkeys(partitions, "earliest")),
         admin.list_offsets(dict.fromkeys(partitions, "latest"), skip_markers=True),
@@ -78,7 +81,7 @@ async def _lags(cluster: Cluster) -> dict[str, Lag]:
         offsets = {each: commit.offset for each, commit in commits[name].items()}
         positions = {each: max(starts[each], offsets.get(each, 0)) for each in own if each in starts}
         lags[name] = lag_of(positions, ends, recent)._replace(
-            obstacle=obstacle_of(infos[name], commits[name])
+            obstacle=obstacle_of(infos[name], commits[name], now_ms)
         )
     return lags
 
@@ -108,13 +111,17 @@ def lag_of(
     )
 
 
-def obstacle_of(info: GroupInfo, commits: Commits) -> str:
+def obstacle_of(info: GroupInfo, commits: Commits, now_ms: int) -> str:
     """Return why a group that is behind counts as stuck, or "" if nothing suggests that it is."""
-    if info.group.startswith(_SINK_GROUPS):
+    if info.group.startswith(_SINK_GROUPS) or info.protocol_type == QUEUE_PROTOCOL_TYPE:
         return ""
-    if (busy_ms := max((each.processing_ms for each in info.members), default=0)) >= BEHIND_MS:
+    if (busy_ms := max((each.processing_ms for each in info.members), default=0)) >= STUCK_MS:
         return f"has a member that has been busy with the same records for {seconds_text(busy_ms / 1_000)}"
-    return "" if commits else "has never committed an offset"
+    if not commits:
+        return "has never committed an offset"
+    last_ms = max(each.commit_time_ms for each in commits.values())
+    is_still = last_ms and now_ms - last_ms >= STUCK_MS
+    return f"has committed nothing for {seconds_text((now_ms - last_ms) / 1_000)}" if is_still else ""
 
 
 def falling_behind(before: Mapping[str, Lag], after: Mapping[str, Lag]) -> Iterator[Problem]:

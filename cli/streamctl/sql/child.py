@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import resource
 import shutil
+from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -17,7 +18,7 @@ import msgspec
 from streamctl.contexts.schema_registry import json_view
 from streamctl.errors import CommandError, ExitCode, as_command_error
 from streamctl.sql.restricted import MAX_RESULT_BYTES, Failure, Progress, QueryResult, Request
-from streamctl.text import counted, size_text
+from streamctl.text import size_text
 from streamkeep.blocking import Admin, Client
 from streamkeep.security import ClientSecurity
 from streamkeep_common.limits import GIB
@@ -68,7 +69,7 @@ class Query:
         with Admin(client, request_timeout_ms=_REQUEST_TIMEOUT_MS) as admin:
             topics = [topic.name for topic in admin.list_topics()]
         view = json_view(request.registry) if request.registry else None
-        table_options = {"on_error": request.on_error, "value_serializer": view}
+        table_options = {"on_error": request.on_error, "value_serializer": view, "columns": request.columns}
         options = Options(request.spill_folder, request.memory_bytes, table_options, is_restricted=True)
         self._session = Session(client, topics, options)
         result = next(self._session.run(request.sql))
@@ -86,8 +87,9 @@ class Query:
                 break
             rows.append(list(row))
         is_truncated = bool(notes)
-        if nulled := self._session.stats().records_nulled:
-            notes.append(f"Values that did not fit were read as NULL in {counted(nulled, 'record')}.")
+        if isinstance(result.chunks, Generator):
+            result.chunks.close()  # A scan that is cut off reports its warnings only when it is closed.
+        notes += self._session.warnings()
         columns = list(zip(result.names, result.types, strict=True))
         return QueryResult(columns, rows, is_truncated, self.records_read(), notes)
 

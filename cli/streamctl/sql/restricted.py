@@ -41,6 +41,7 @@ class Request(msgspec.Struct, frozen=True):
     memory_bytes: int
     on_error: Literal["raise", "null"] = "raise"
     registry: dict[str, str] = {}
+    columns: dict[str, str] = {}
 
 
 class Progress(msgspec.Struct, frozen=True, tag=True):
@@ -80,18 +81,29 @@ async def run_query(
     on_error: Literal["raise", "null"] = "raise",
     on_progress: Callable[[int], None] | None = None,
     registry: Mapping[str, str] | None = None,
+    columns: Mapping[str, str] | None = None,
 ) -> QueryResult:
-    """Run one SELECT, DESCRIBE or SUMMARIZE in a child process, killed on cancellation. Raises CommandError.
+    """Run one statement that only reads in a child process, killed on cancellation. Raises CommandError.
 
     `security` has the options of `ClientSecurity.from_options`. DuckDB spills to disk beyond `memory_bytes`.
     `on_error` applies to values that do not fit their column. `on_progress` receives the number of records
-    read so far. `registry` has the options of a schema registry that decodes values.
+    read so far. `registry` has the options of a schema registry that decodes values. `columns` declares the
+    types of fields.
     """
     if len(sql) > MAX_QUERY_CHARACTERS:
         raise CommandError(f"the query has more than {MAX_QUERY_CHARACTERS:,} characters", ExitCode.USAGE)
     with tempfile.TemporaryDirectory(prefix="streamctl-sql-") as folder:
         limits = max_rows, memory_bytes
-        request = Request(sql, bootstrap, dict(security), folder, *limits, on_error, dict(registry or {}))
+        request = Request(
+            sql,
+            bootstrap,
+            dict(security),
+            folder,
+            *limits,
+            on_error,
+            dict(registry or {}),
+            dict(columns or {}),
+        )
         try:
             message = msgspec.json.encode(request)
         except UnicodeEncodeError:

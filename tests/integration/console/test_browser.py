@@ -278,6 +278,22 @@ def test_a_query_can_read_past_records_that_do_not_fit(page, cluster):
     expect(page.locator("#content > .command")).to_contain_text("--on-error null")
 
 
+def test_a_query_warns_of_numbers_in_text_until_their_type_is_declared(page, cluster):
+    with blocking.Producer(cluster.bootstrap) as producer:
+        producer.send_many(topic := cluster.topic(), [b'{"total": "9.90"}', b'{"total": "100.00"}']).result()
+    page.goto("/sql")
+    page.get_by_label("Query").fill(f'select max(total) from "{topic}"')
+    page.get_by_role("button", name="Run").click()
+    expect(page.locator("#result .notice")).to_contain_text("Column types")
+    expect(page.locator("[data-stop]")).to_be_hidden()
+    page.get_by_label("Column types").fill("total=decimal(10,2)")
+    page.keyboard.press("Enter")
+    expect(page.locator("#result td")).to_have_text(["100.00"])
+    expect(page.locator("#result .notice")).to_have_count(0)
+    page.reload()
+    expect(page.locator("#content > .command")).to_contain_text("--columns 'total=decimal(10,2)'")
+
+
 def test_a_finished_search_does_not_count_transaction_markers(page, cluster):
     topic = cluster.topic()
     with blocking.Producer(cluster.bootstrap, transactional_id=topic) as producer:

@@ -15,8 +15,9 @@ from streamctl.console.sessions import new_token
 from streamctl.console.visit import Visit
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_line
-from streamctl.sql.restricted import QueryResult, run_query
+from streamctl.sql.restricted import MAX_QUERY_CHARACTERS, QueryResult, run_query
 from streamctl.sql.results import BYTE_ORDER_MARK, csv_text
+from streamkeep.datatypes.declarations import parse_declarations
 
 section = Section("SQL", "/sql", "M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0")
 
@@ -35,6 +36,7 @@ async def editor(visit: Visit) -> Values:
     example = f"select *\nfrom {_identifier(chosen)}\nlimit 100" if chosen else ""
     return {
         "text": visit.text("q").replace("\r\n", "\n") or example,
+        "declared": visit.text("columns"),
         "reads_nulls": visit.text("on_error") == "null",
         "topics": sorted(names[:_MAX_TOPICS]),
         "more_topics": max(0, len(names) - _MAX_TOPICS),
@@ -113,8 +115,17 @@ def _start(visit: Visit, sql: str, counts: list[int]) -> asyncio.Task[QueryResul
             on_error=on_error,
             on_progress=counts.append,
             registry=visit.console.options.registry,
+            columns=_declared(visit),
         )
     )
+
+
+def _declared(visit: Visit) -> dict[str, str]:
+    if len(text := visit.text("columns")) > MAX_QUERY_CHARACTERS:
+        raise CommandError(
+            f"the column types have more than {MAX_QUERY_CHARACTERS:,} characters", ExitCode.USAGE
+        )
+    return parse_declarations(text)
 
 
 def _stored(visit: Visit) -> QueryResult:

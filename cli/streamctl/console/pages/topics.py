@@ -94,7 +94,7 @@ async def settings(visit: Visit) -> Values:
 
 def _description(name: str) -> str:
     """Return what a topic setting does, or "" for one that only a newer cluster has."""
-    return TOPIC_SETTINGS[name].doc if name in TOPIC_SETTINGS else ""
+    return TOPIC_SETTINGS[name].doc.replace("`", "") if name in TOPIC_SETTINGS else ""
 
 
 @section.action("/topics")

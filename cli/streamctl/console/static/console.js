@@ -211,8 +211,11 @@ document.addEventListener("submit", (event) => {
   setParameter("q", query.length < 4000 ? query : "");
   const readsNulls = form.elements.on_error.checked;
   setParameter("on_error", readsNulls ? "null" : "");
-  const option = readsNulls ? " --on-error null" : "";
-  $("#content > .command code").textContent = `streamctl sql '${query.replaceAll("'", `'"'"'`)}'${option}`;
+  const columns = form.elements.columns.value.trim();
+  setParameter("columns", columns.length < 4000 ? columns : "");
+  const quoted = (text) => `'${text.replaceAll("'", `'"'"'`)}'`;
+  const options = (columns && ` --columns ${quoted(columns)}`) + (readsNulls ? " --on-error null" : "");
+  $("#content > .command code").textContent = `streamctl sql ${quoted(query)}${options}`;
   stream(form);
 });
 

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from streamctl.reports.group_diagnosis import causes
+from streamctl.reports.group_health import STUCK_MS, obstacle_of
+from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState, problems
 from streamctl.reports.problems import Problem
+from streamkeep import CommittedOffset
 from streamkeep.errors import UnavailableError
 from streamkeep_proto.v1 import raft_pb2
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirState
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, PartitionInfo, TopicInfo, TopicSetting
+from streamkeep_proto.v1.groups_pb2 import GROUP_STABLE, GroupInfo, MemberInfo
 from streamkeep_proto.v1.raft_pb2 import DescribeQuorumResponse, MemberStatus
 
 WELL = PartitionInfo(partition=0, leader=1, replicas=[1, 2], isr=[1, 2])
@@ -56,3 +61,16 @@ def test_everything_that_ails_it_is_named() -> None:
     alone = PartitionInfo(partition=4, leader=1, replicas=[1, 2], isr=[1])
     assert found(alone) == [Problem("partition", "t:4", "under min ISR")]
     assert found(PartitionInfo(partition=5, replicas=[1, 2]))[0].problem.startswith("no leader")
+
+
+def test_a_kafka_client_that_has_stopped_committing_is_stuck_and_is_named():
+    member = MemberInfo(
+        member_id="m", session_timeout_ms=45_000, assigned=[{"topic": "t", "partitions": [0]}]
+    )
+    info = GroupInfo(group="g", state=GROUP_STABLE, classic={}, members=[member])
+    commits = {("t", 0): CommittedOffset(5, commit_time_ms=1)}
+    view = GroupView(info, [PartitionLag("t", 0, "m", 5, 0, 9, commit_time_ms=1)])
+    assert (obstacle_of(info, commits, STUCK_MS), causes(view, STUCK_MS)) == ("", [])
+    assert obstacle_of(info, commits, STUCK_MS + 1).startswith("has committed nothing for")
+    assert "with records left in t:0" in causes(view, STUCK_MS + 1)[0].problem
+    assert obstacle_of(GroupInfo(group="connect.lake"), {}, STUCK_MS) == "", "a sink reports its own stalls"
