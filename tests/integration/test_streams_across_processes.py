@@ -13,6 +13,7 @@ import pytest
 from streamkeep.blocking import Admin
 from streamkeep.streams import App, NotOwnerError, NotReadyError, Process
 from streamkeep.streams.runtime import live_state
+from streamkeep.testing import Cluster
 from tests.integration.test_streams import cluster, running, send, topic, until
 from tests.support.documents import blocks
 from tests.support.ports import reserve_port
@@ -103,12 +104,18 @@ def test_a_wall_clock_timer_fires_while_event_time_stands_still(cluster, topic):
     assert sorted(each.value for each in cluster.records(f"{topic}-out")) == [b"a", b"b"]
 
 
+@pytest.fixture
+def servers():
+    with Cluster(processes=True) as cluster:
+        yield cluster
+
+
 @pytest.mark.process
-def test_the_guides_service_answers_for_every_key_from_two_processes(cluster, tmp_path):
+def test_the_guides_service_answers_for_every_key_from_two_processes(servers, tmp_path):
     (source,) = (each.text for each in blocks("docs/guides/streams.md") if each.title == "service.py")
-    (tmp_path / "service.py").write_text(source.replace("localhost:7101", cluster.bootstrap))
-    cluster.create_topic("clicks", partitions=2)
-    send(cluster, "clicks", WORDS, keys=WORDS.encode().split())
+    (tmp_path / "service.py").write_text(source.replace("localhost:7101", servers.bootstrap))
+    servers.create_topic("clicks", partitions=2)
+    send(servers, "clicks", WORDS, keys=WORDS.encode().split())
 
     def get(port, path):
         with suppress(OSError), urlopen(f"http://127.0.0.1:{port}{path}", timeout=40) as response:

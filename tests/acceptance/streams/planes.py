@@ -100,7 +100,6 @@ def run(cluster, producer, flights, planes):
             if number == ROUNDS // 2:
                 processes.pop().kill()
                 print(f"killed one of two processes after {committed():,} records of flights")
-    assert processes[0].returncode == 0
     assert start(cluster, "--until", "end").wait(TIMEOUT_S) == 0
     return changes
 

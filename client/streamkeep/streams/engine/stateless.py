@@ -118,7 +118,8 @@ class Sink(Operator):
         if batch.keys.count(None) < len(batch):
             batch, keys = self.encode_keys(batch, required=False)
             batch = batch.with_keys(keys)
-        batch, values = self.apply(skipping_none(self.step.value.encode), batch, batch.values)
+        encode, has_tombstones = self.step.value.encode, type(None) in set(map(type, batch.values))
+        batch, values = self.apply(skipping_none(encode) if has_tombstones else encode, batch, batch.values)
         batch, _ = self.without_oversized(batch.with_values(values), list(batch.keys))
         if not batch.values:
             return

@@ -179,8 +179,9 @@ class Worker:
             waiting = 0 if self._turns[0].step() else waiting + 1
             self._turns.rotate()
         self._is_busy = waiting < len(self._turns)
-        for task in list(self._turns):
-            task.fire_wall_timers()
+        if self._ends is None:  # A repeating timer could keep a bounded run from ending.
+            for task in list(self._turns):
+                task.fire_wall_timers()
         if self._environment.options.guarantee == "at_least_once":
             results = [write for task in self.tasks.values() for write in task.take_results()]
             if results:

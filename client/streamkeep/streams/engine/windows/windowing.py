@@ -101,7 +101,8 @@ class FixedWindows(WindowOperator):
         add, fail, time_at = self.reducer.add, once_per_record(self.fail, set()), batch.times.__getitem__
         for (start, key), indexes in groups.items():
             newest, state = self._load(start, key)
-            self._changed[start][key] = max(newest, *map(time_at, indexes)), add(state, batch, indexes, fail)
+            time = time_at(indexes[0]) if len(indexes) == 1 else max(map(time_at, indexes))
+            self._changed[start][key] = time if time > newest else newest, add(state, batch, indexes, fail)
         self._emit_updates(groups)
         self.emit_late(batch, late)
 
