@@ -53,12 +53,30 @@ def keep_no_reserve():
 
 
 MUTANTS = (
-    Mutant("restore-unnoticed", "metadata may go back in time", accept_any_history, in_restores),
     Mutant(
-        "restore-outgrown", "a restored log passes once it is long enough", compare_only_lengths, in_restores
+        "restore-unnoticed", "metadata may go back in time", accept_any_history, in_restores, first_seed=1
     ),
-    Mutant("recovery-deletes", "a log that a recovery has lost is deleted", delete_all_strays, in_restores),
-    Mutant("recovery-old-isr", "a recovery elects by an outdated ISR", trust_the_recovered_isr, in_restores),
+    Mutant(
+        "restore-outgrown",
+        "a restored log passes once it is long enough",
+        compare_only_lengths,
+        in_restores,
+        first_seed=5,
+    ),
+    Mutant(
+        "recovery-deletes",
+        "a log that a recovery has lost is deleted",
+        delete_all_strays,
+        in_restores,
+        first_seed=1,
+    ),
+    Mutant(
+        "recovery-old-isr",
+        "a recovery elects by an outdated ISR",
+        trust_the_recovered_isr,
+        in_restores,
+        first_seed=1,
+    ),
     Mutant(
         "deletion-in-memory",
         "DeleteRecords is acknowledged before it is durable",
