@@ -29,6 +29,9 @@ ROWS = {
     "plan": ("partitions on 30 brokers, without servers", 0, 5_000),
 }
 
+SERVER_ROWS = [each for each in ROWS if each != "plan"]
+"""The default. `plan` runs on request: it is a one-time cost of streamctl, not of a running cluster."""
+
 
 async def measure(name, count, size):
     if name == "plan":
@@ -60,7 +63,7 @@ def main():
     if unknown := set(options.rows) - set(ROWS):
         parser.error(f"there are no rows named {', '.join(sorted(unknown))}")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    highest = max(ratio for name in options.rows or ROWS for ratio in compare(name, options.size))
+    highest = max(ratio for name in options.rows or SERVER_ROWS for ratio in compare(name, options.size))
     print(f"\nthe highest ratio is {highest:.1f}; the target is at most {TARGET}")
     return int(highest > TARGET)
 

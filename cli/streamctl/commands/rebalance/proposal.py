@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -61,7 +61,8 @@ class Proposal:
 
     def brokers_table(self) -> Table:
         """Return each broker's replicas, preferred leaders and bytes, before and after the rebalance."""
-        loads = list(zip(_loads(self.partitions), _loads(self.after), (str, str, size_text), strict=True))
+        texts: tuple[Callable[[int], str], ...] = (str, str, size_text)
+        loads = list(zip(_loads(self.partitions), _loads(self.after), texts, strict=True))
         rows = [
             (
                 each.broker_id,
