@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
 
 POLL_S = 0.1
+LONGEST_PAUSE_S = 5.0
 PAUSE_RATIO = 3
 """The pause after a poll is this many times as long as the poll took, which spares a large cluster."""
 
@@ -61,7 +62,7 @@ class Run:
                     f"{failure or self._schedule.why_stalled(self._partitions)}",
                     ExitCode.UNAVAILABLE,
                 )
-            await asyncio.sleep(max(POLL_S, PAUSE_RATIO * (self._now_s() - began_s)))
+            await asyncio.sleep(min(max(POLL_S, PAUSE_RATIO * (self._now_s() - began_s)), LONGEST_PAUSE_S))
 
     async def _poll(self) -> None:
         admin, schedule = self._cluster.admin, self._schedule
