@@ -158,7 +158,7 @@ class QueueConsumer(Handle, Generic[K, V]):
 
         `streamkeep.QueueConsumer.run` describes the other arguments, and the errors.
         """
-        if inspect.iscoroutinefunction(handler):
+        if processes is None and inspect.iscoroutinefunction(handler):
             raise TypeError("a coroutine function needs streamkeep.QueueConsumer, not the blocking one")
         with _stopping_on_signals(self.stop):
             self._call(

@@ -12,6 +12,7 @@ import sys
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from streamkeep.admin.admin import Admin
@@ -414,10 +415,8 @@ class QueueMember:
         for job in jobs:
             self.apply(job, verdict, chance)
         for job in [job for job in jobs if state_of(job).status == "dying"]:
-            while state_of(job).status == "dying" and job not in self._letter_errors:
-                await self._until(
-                    lambda job=job: state_of(job).status != "dying" or job in self._letter_errors
-                )  # type: ignore[misc]
+            while not self._has_letter_result(job):
+                await self._until(partial(self._has_letter_result, job))
             if state_of(job).status == "dying":
                 raise self._letter_errors[job].with_traceback(None)
         number = settlements.latest
@@ -429,6 +428,9 @@ class QueueMember:
                 f"queue '{self.queue}' has not confirmed the outcome of the job, so the job may run again"
             )
         _check_not_lost(jobs)
+
+    def _has_letter_result(self, job: AnyJob) -> bool:
+        return state_of(job).status != "dying" or job in self._letter_errors
 
     def identity(self) -> GroupMember:
         return GroupMember(self.queue, self._session.membership.member_id, self._session.membership.epoch)

@@ -11,7 +11,7 @@ import json
 import struct
 import traceback
 from io import BytesIO
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from streamkeep.queues.copies import RawJob
 from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
@@ -91,17 +91,11 @@ class Report(NamedTuple):
 
     def error(self) -> Exception:
         """Return an exception with the same meaning, class name and text, and the traceback as a note."""
-        base = next((each for each in _KNOWN if each.__name__ == self.kind), ChildError)
-        kind = (
-            base
-            if base.__name__ == self.type_name
-            else type(self.type_name, (base,), {"__module__": "builtins"})
-        )
-        error: Exception = (
-            kind(self.message, after_ms=self.after_ms)
-            if issubclass(kind, Retry | Postpone)
-            else kind(self.message)  # type: ignore[arg-type]
-        )
+        kind: Any = next((each for each in _KNOWN if each.__name__ == self.kind), ChildError)
+        delay = {"after_ms": self.after_ms} if kind in (Retry, Postpone) else {}
+        if kind.__name__ != self.type_name:
+            kind = type(self.type_name, (kind,), {"__module__": "builtins"})
+        error: Exception = kind(self.message, **delay)
         if self.trace:
             error.add_note(f"In the child process:\n{self.trace.rstrip()}")
         return error
