@@ -43,9 +43,8 @@ _PROGRESS_INTERVAL_S = 0.1
 @click.option(
     "--types",
     type=click.Choice(["full", "basic"]),
-    default="full",
-    show_default=True,
-    help="With basic, a field that is not declared is a number, a boolean or text, whatever its schema says.",
+    help="With basic, a field that is not declared is a number, a boolean or text. By default, fields have "
+    "their full types, but those that a SELECT only shows are printed as the records have them.",
 )
 @click.option(
     "--on-error",
@@ -124,7 +123,11 @@ def _query(
             tls=security.tls,
             credentials=security.credentials,
         ) as client,
-        Session(client, topics, Options(folder, memory_bytes, table_options)) as session,
+        Session(
+            client,
+            topics,
+            Options(folder, memory_bytes, table_options, shows_stored_text="types" not in table_options),
+        ) as session,
     ):
         results = session.run(query, as_json=invocation.output in ("json", "yaml"))
         pieces = chain.from_iterable(_formatted(each, invocation.output, max_rows) for each in results)
@@ -156,7 +159,7 @@ def _memory_bytes(text: str) -> int:
 
 
 def _table_options(
-    since: str | None, until: str | None, columns: tuple[str, ...], types: str, on_error: str
+    since: str | None, until: str | None, columns: tuple[str, ...], types: str | None, on_error: str
 ) -> dict[str, Any]:
     since_ms, until_ms = _time_ms(since, "--since"), _time_ms(until, "--until")
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
@@ -168,7 +171,8 @@ def _table_options(
         declared = parse_declarations(",".join(columns))
         Sample(declared)
     policy = "raise" if on_error == "fail" else on_error
-    return {"since": since_ms, "until": until_ms, "columns": declared, "types": types, "on_error": policy}
+    options = {"since": since_ms, "until": until_ms, "columns": declared, "on_error": policy}
+    return options | ({"types": types} if types else {})
 
 
 def _time_ms(text: str | None, option: str) -> int | None:

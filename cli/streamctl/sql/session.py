@@ -5,27 +5,27 @@
 from __future__ import annotations
 
 import re
-import shlex
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import astuple, dataclass, field
-from itertools import product
+from dataclasses import astuple, dataclass, field, replace
+from itertools import islice
 from typing import Any, Self
 
 import duckdb
 import pyarrow as pa
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, unknown_topic
+from streamctl.sql.advice import column_error_text, notice_text
 from streamctl.sql.comparisons import TextUses
 from streamctl.sql.conditions import record_filter
 from streamctl.sql.local_csv import LocalCsv, is_local_csv
 from streamctl.sql.results import Result, Row
+from streamctl.sql.shown import computed_columns
 from streamctl.sql.statements import is_query, with_tables_renamed, without_ending
 from streamkeep.blocking import Client
-from streamkeep.datatypes.declarations import declarations_text
 from streamkeep.tables import ColumnError, Notice, ScanStats, TopicTable
-from streamkeep.tables.topic_table import fields_of, quoted
+from streamkeep.tables.topic_table import fields_of, quoted, report_unfinished, with_text
 from streamkeep_common.limits import GIB
 
 _FETCH_ROWS = 2_048
@@ -42,7 +42,11 @@ _TOPIC_SCHEMA = "memory.streamkeep_topics"
 
 It is last in the search path, so that the user's own tables take precedence.
 """
-_BASIC_KINDS = ("text", "null", "integer", "double", "boolean")
+_TYPE_ERROR = re.compile(
+    r"(?s)(Binder|Conversion) Error(?!: Referenced column).*?"
+    r"(?i:date|time|interval|uuid|int128|decimal|blob|struct|map|\[\])"
+)
+"""Matches DuckDB's errors that a column's type may have caused where text would not have."""
 _SYSTEM_VIEW_PREFIXES = ("duckdb_", "pg_", "pragma_", "sqlite_")
 _NOTHING_IMPLICIT: dict[str, Any] = {
     "autoinstall_known_extensions": False,
@@ -69,6 +73,8 @@ class Options:
 
     It applies only if `is_restricted` is set, as it is for queries from the web console.
     """
+    shows_stored_text: bool = False
+    """Whether a column that a SELECT only shows keeps the text that it has in the records' JSON."""
 
 
 class Session:
@@ -83,16 +89,21 @@ class Session:
         self._topics = topics
         self._options = options
         self._tables: list[TopicTable] = []
-        self._opened: set[str] = set()
+        self._opened: dict[str, TopicTable] = {}
+        self._in_views: dict[str, TopicTable] = {}
+        """The table that each topic's views read at present, in which some columns may be text."""
+        self._is_text: Callable[[str], bool] = lambda _column: False
+        """Which columns the current statement reads as text, although they have a richer type."""
         self._narrow_view: str | None = None
         self._cancel = threading.Event()
         self._database = _connect(options)
         self._warnings: list[str] = []
         self._table_options = _table_options(options.table_options)
-        self._text_uses: dict[tuple[str, str, str], tuple[TextUses, Notice]] = {}
-        """The text that looks like numbers or times, by topic, column and member, with its warning."""
-        self._has_rich_columns = False
+        self._text_uses: dict[tuple[str, str, str], TextUses] = {}
+        """The uses of text that looks like numbers or times, by topic, column and member."""
         self._statement = ""
+        self._failures: list[Exception] = []
+        """The errors of the tables that have been reported."""
         self._csv = LocalCsv(self._database, options.spill_folder, self._cancel, self._warnings.append)
 
     def __enter__(self) -> Self:
@@ -108,11 +119,13 @@ class Session:
 
     def stats(self) -> ScanStats:
         """Return the read statistics, summed over all topics that the session has opened."""
-        each = [astuple(table.stats) for table in list(self._tables)]
-        return ScanStats(*map(sum, zip(*each, strict=True)))
+        each = {id(table.stats): astuple(table.stats) for table in list(self._tables)}
+        return ScanStats(*map(sum, zip(*each.values(), strict=True)))
 
     def warnings(self) -> list[str]:
         """Return what the user must know about the results that have been read, as sentences."""
+        for table in self._tables:
+            report_unfinished(table)
         return list(dict.fromkeys(self._warnings))
 
     def run(self, sql: str, *, as_json: bool = False) -> Iterator[Result]:
@@ -132,63 +145,84 @@ class Session:
                 )
             for statement, has_rows in zip(statements, queries, strict=True):
                 self._statement = without_ending(statement.query)
-                relation = self._bound(self._statement)
-                self._warn_of_text(self._statement)
-                if has_rows or relation.columns not in _STATUS_COLUMNS:
-                    yield self._result(relation, as_json=as_json)
+                result = self._start(has_rows=has_rows, as_json=as_json)
+                self._warn_of_text()
+                if result is not None:
+                    yield result
 
-    def _bound(self, sql: str) -> duckdb.DuckDBPyRelation:
-        """Return a statement's relation. One that takes a time or a struct for text, as with LIKE, is valid
-        only with the basic types, and gets those.
+    def _start(self, *, has_rows: bool, as_json: bool) -> Result | None:
+        """Run the statement up to its first rows.
+
+        If it fails because it takes a time or a struct for text, as LIKE does, or because a value does not
+        have the type that the sample suggested, it is tried again with such columns as text.
         """
-        usual = _table_options(self._options.table_options)
-        if self._table_options["types"] != usual["types"]:
-            self._close_topics(usual)
+        self._is_text = is_shown = self._only_shown()
         try:
-            return self._relation(sql)
-        except (duckdb.BinderException, duckdb.ConversionException) as error:
-            if not self._has_rich_columns or "Referenced column" in str(error):
-                raise
-            self._close_topics(usual | {"types": "basic", "key_serializer": None})
-            try:
-                relation = self._relation(sql)
-            except duckdb.Error:
-                self._close_topics(usual)
-                raise error from None
-            self._warnings.append(
-                "The query does not fit the columns' full types, so it ran with the basic ones, in which "
-                f"times, lists and structs are text and prices are doubles ({str(error).splitlines()[0]})"
-            )
-            return relation
+            return self._first_rows(has_rows=has_rows, as_json=as_json)
+        except CommandError as error:
+            for names in self._text_candidates(error):
+                self._is_text = lambda column, names=names: column in names or is_shown(column)  # type: ignore[misc]
+                with suppress(CommandError):
+                    result = self._first_rows(has_rows=has_rows, as_json=as_json)
+                    cause = error.__cause__
+                    reason = cause.problem if isinstance(cause, ColumnError) else str(cause).splitlines()[0]
+                    self._warnings.append(
+                        f"The query read {', '.join(names)} as text, because of this: {reason}"
+                    )
+                    return result
+            raise
 
-    def _close_topics(self, table_options: dict[str, Any]) -> None:
-        """Drop the topics' views, so that the next statement opens them with these options."""
-        self._drop_narrow_view()
-        for topic, schema in product(self._opened, (_TOPIC_SCHEMA, "memory.log", "memory.latest")):
-            self._database.execute(f"drop view if exists {schema}.{quoted(topic)}")
-        self._opened.clear()
-        self._text_uses.clear()
-        self._table_options, self._has_rich_columns = table_options, False
+    def _only_shown(self) -> Callable[[str], bool]:
+        wanted = self._options.shows_stored_text
+        used = computed_columns(self._database, self._statement, self._topics) if wanted else None
+        return lambda column: used is not None and column.lower() not in used
 
-    def _warn_of_text(self, sql: str) -> None:
+    def _text_candidates(self, error: CommandError) -> list[list[str]]:
+        """Return the sets of columns with which, as text, a statement may not have had this error."""
+        rich = {
+            name: it
+            for table in self._in_views.values()
+            for name, it in fields_of(table).items()
+            if it.as_text
+        }
+        rich.pop("_key", None)
+        if isinstance(misfit := error.__cause__, ColumnError):
+            return [
+                [name] for name, it in rich.items() if it.name == misfit.field and it.origin == "inferred"
+            ]
+        if not _TYPE_ERROR.search(error.message):
+            return []
+        named = [name for name in rich if re.search(_word(name), self._statement, re.IGNORECASE)]
+        # Binding costs little, but every other attempt may read the whole topic.
+        singly = len(named) > 1 and isinstance(error.__cause__, duckdb.BinderException)
+        return [*([name] for name in named if singly), *([named] if named else [])]
+
+    def _first_rows(self, *, has_rows: bool, as_json: bool) -> Result | None:
+        with self._reporting_errors():
+            for topic, table in self._opened.items():
+                self._create_views(topic, table)
+            relation = self._relation(self._statement)
+            if not has_rows and relation.columns in _STATUS_COLUMNS:
+                return None
+            result = self._result(relation, as_json=as_json)
+            return replace(result, chunks=_started(result.chunks))
+
+    def _warn_of_text(self) -> None:
         # Another connection, because a statement on this one would end a result that has not been read.
         with self._database.cursor() as parser:
-            for uses, notice in self._text_uses.values():
-                if uses.is_compared(parser, sql):
+            for uses, notice in self._current_text_uses():
+                if uses.is_compared(parser, self._statement):
                     self._warn(notice)
 
-    def _warn(self, notice: Notice) -> None:
-        self._warnings.append(self._sentence(notice))
+    def _current_text_uses(self) -> Iterator[tuple[TextUses, Notice]]:
+        for topic, table in self._in_views.items():
+            for column, details in fields_of(table).items():
+                for name, notice, is_code in details.lookalikes:
+                    uses = TextUses(column if name == details.name else name, is_code=is_code)
+                    yield self._text_uses.setdefault((topic, column, name), uses), notice
 
-    def _sentence(self, notice: Notice) -> str:
-        text = notice.problem[0].upper() + notice.problem[1:]
-        if not notice.columns:
-            return f"{text}."
-        declared = declarations_text(notice.columns)
-        if self._options.is_restricted:
-            nulls = ', and select "Read values that do not fit as NULL"' if notice.needs_nulls else ""
-            return f'{text}. Declare {declared} under "Column types"{nulls}.'
-        return f"{text}. Use --columns {shlex.quote(declared)}{' --on-error null' * notice.needs_nulls}."
+    def _warn(self, notice: Notice) -> None:
+        self._warnings.append(notice_text(notice, is_console=self._options.is_restricted))
 
     def _relation(self, sql: str) -> duckdb.DuckDBPyRelation:
         self._drop_narrow_view()
@@ -266,7 +300,7 @@ class Session:
         self._check_case(topic, sql)
         table = self._table(topic, expected_filter=record_filter(self._database, sql, topic))
         if table.is_narrow:
-            self._create_view(_TOPIC_SCHEMA, topic, table)
+            self._create_view(_TOPIC_SCHEMA, topic, self._for_statement(topic, table))
             self._narrow_view = topic
             with suppress(duckdb.BinderException):
                 return self._database.sql(sql)
@@ -279,23 +313,27 @@ class Session:
         options |= self._table_options
         table = TopicTable(self._client, topic, cancel=self._cancel, on_notice=self._warn, **options)
         self._tables.append(table)
-        self._text_uses = {key: each for key, each in self._text_uses.items() if key[0] != topic}
-        for column, details in fields_of(table).items():
-            is_rich = details.origin != "declared" and details.type.kind not in _BASIC_KINDS
-            self._has_rich_columns |= is_rich and options["types"] == "full"
-            for name, notice, is_code in details.lookalikes:
-                uses = TextUses(column if name == details.name else name, is_code=is_code)
-                self._text_uses[topic, column, name] = uses, notice
         return table
 
     def _drop_narrow_view(self) -> None:
         if self._narrow_view is not None:
             self._database.execute(f"drop view {_TOPIC_SCHEMA}.{quoted(self._narrow_view)}")
+            del self._in_views[self._narrow_view]
             self._narrow_view = None
+
+    def _for_statement(self, topic: str, table: TopicTable) -> TopicTable:
+        """Return the table with those columns as text that the current statement reads as text."""
+        if names := [name for name, it in fields_of(table).items() if it.as_text and self._is_text(name)]:
+            self._tables.append(table := with_text(table, names))
+        self._in_views[topic] = table
+        return table
 
     def _create_views(self, topic: str, table: TopicTable) -> None:
         """Create the views NAME, log.NAME and latest.NAME of a topic."""
-        self._opened.add(topic)
+        self._opened[topic], before = table, self._in_views.get(topic)
+        table = self._for_statement(topic, table)
+        if table is before:
+            return
         self._create_view(_TOPIC_SCHEMA, topic, table)
         self._create_view("memory.log", topic, table, latest=False)
         self._create_view("memory.latest", topic, table, latest=True)
@@ -303,7 +341,7 @@ class Session:
     def _create_view(self, schema: str, topic: str, table: TopicTable, *, latest: bool | None = None) -> None:
         source = f"{topic} ({schema})"
         table.register(self._database, source, latest=latest)
-        self._database.execute(f"create view {schema}.{quoted(topic)} as from {quoted(source)}")
+        self._database.execute(f"create or replace view {schema}.{quoted(topic)} as from {quoted(source)}")
 
     def _result(self, relation: duckdb.DuckDBPyRelation, *, as_json: bool) -> Result:
         """Return a relation's result. DuckDB formats the values, so that no digits are lost."""
@@ -332,9 +370,13 @@ class Session:
         try:
             yield
         except (duckdb.Error, OSError, pa.ArrowException) as error:
-            failure = next((table.failure for table in self._tables if table.failure), None)
+            new = [it.failure for it in self._tables if it.failure and it.failure not in self._failures]
+            self._failures += new
+            failure = next(iter(new), None)
             if isinstance(failure, ColumnError):
-                raise CommandError(self._column_error_text(failure)) from failure
+                raise CommandError(
+                    column_error_text(failure, is_console=self._options.is_restricted)
+                ) from failure
             if failure is not None:
                 raise as_command_error(failure) from failure
             is_usage = isinstance(error, duckdb.ParserException | duckdb.BinderException)
@@ -342,29 +384,22 @@ class Session:
             raise CommandError(message, ExitCode.USAGE if is_usage else ExitCode.FAILED) from error
 
     def _advice(self, error: Exception) -> list[str]:
-        """Return the sentences that explain an error which the columns' types may have caused."""
-        if isinstance(error, duckdb.BinderException) and "VARCHAR" in str(error):
-            uses = self._text_uses.values()
-            return [self._sentence(notice) for each, notice in uses if each.is_mentioned(self._statement)]
-        if "Conversion Error" in str(error) and self._has_rich_columns:
-            how = (
-                'declare NAME=text under "Column types"'
-                if self._options.is_restricted
-                else "use --types basic"
-            )
-            return [f"To read a column of times, UUIDs or structs as text, {how}."]
-        return []
+        """Return the warnings about text that explain an error, as of `avg` of numbers in quotes."""
+        if not isinstance(error, duckdb.BinderException) or "VARCHAR" not in str(error):
+            return []
+        notices = (notice for uses, notice in self._current_text_uses() if uses.is_mentioned(self._statement))
+        return [notice_text(each, is_console=self._options.is_restricted) for each in notices]
 
-    def _column_error_text(self, error: ColumnError) -> str:
-        declared = declarations_text({error.field: error.fitting_type})
-        if self._options.is_restricted:
-            declare = f'declare {declared} under "Column types", ' if error.field else ""
-            return (
-                f'{error.problem}; {declare}select "Read values that do not fit as NULL", or use the column '
-                "_value, which has the whole record, as in try(_value->>'name')"
-            )
-        declare = f"--columns {shlex.quote(declared)} to keep such values, or " if error.field else ""
-        return f"{error.problem}; use {declare}--on-error null to read them as NULL"
+
+def _started(chunks: Iterator[Sequence[Row]]) -> Iterator[Sequence[Row]]:
+    """Compute the first chunk now, so that the errors of most queries are raised before any row is shown."""
+
+    def all_chunks() -> Iterator[Sequence[Row]]:
+        yield from first
+        yield from chunks
+
+    first = list(islice(chunks, 1))
+    return all_chunks()
 
 
 def _table_options(given: dict[str, Any]) -> dict[str, Any]:

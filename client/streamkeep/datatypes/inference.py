@@ -177,6 +177,11 @@ class Shape:
             )
 
     @property
+    def is_text_in_json(self) -> bool:
+        """Whether some values are neither numbers nor booleans, so that the basic type is text."""
+        return not self._kinds <= _NUMBERS | {"boolean", "non-finite"}
+
+    @property
     def has_placeholders(self) -> bool:
         return "placeholder" in self._kinds
 

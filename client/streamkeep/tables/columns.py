@@ -6,9 +6,9 @@ type that the record's writer published in a header, and the type that is inferr
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import pyarrow as pa
@@ -36,13 +36,15 @@ BINARY = ColumnType("binary")
 class Field:
     """A field of the records' values, or their key, and the type of its column.
 
-    The type is NULL if the sample had only nulls, and the column is then text.
+    The type is NULL if the sample had only nulls, and the column is then text. `as_text` is the same field
+    as text, if it has a richer type although JSON has its values as strings, arrays or objects.
     """
 
     name: str
     type: ColumnType
     origin: Origin
     lookalikes: tuple[Lookalike, ...] = ()
+    as_text: Field | None = None
 
     @property
     def arrow_type(self) -> pa.DataType:
@@ -59,6 +61,12 @@ class Columns:
     fields: Mapping[str, Field]
     key: Field
     formats: Formats
+
+    def with_text(self, names: Collection[str]) -> Columns:
+        """Return these columns with the named ones as text, in which each value is as JSON has it."""
+        fields = {name: (name in names and it.as_text) or it for name, it in self.fields.items()}
+        types = {it.name: fields[it.name].arrow_type if it.name in fields else it.type for it in self.schema}
+        return replace(self, schema=pa.schema(types, self.schema.metadata), fields=fields)
 
 
 class Sample:
@@ -161,7 +169,9 @@ class Sample:
 
 def _field(name: str, shape: Shape, column_type: ColumnType) -> Field:
     origin: Origin = "known" if shape.is_known else "inferred"
-    return Field(name, column_type, origin, tuple(lookalikes(name, shape, column_type)))
+    is_rich = column_type.kind not in ("text", "null", "json") and shape.is_text_in_json
+    as_text = _field(name, shape, TEXT) if is_rich else None
+    return Field(name, column_type, origin, tuple(lookalikes(name, shape, column_type)), as_text)
 
 
 def _column_names(names: list[str]) -> dict[str, str]:

@@ -153,7 +153,7 @@ class Decoder:
                 )
             )
         if self._missed:
-            notice = missed_notice(self._topic, self._missed)
+            notice = missed_notice(self._topic, dict(self._missed))
             notices.append(Notice(notice.problem, {**notice.columns, **self._incomplete}))
         return notices
 

@@ -6,8 +6,9 @@ from __future__ import annotations
 
 import tempfile
 import threading
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, nullcontext
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, nullcontext, suppress
+from copy import copy
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -105,6 +106,7 @@ class TopicTable:
         self._failure: Exception | None = None
         self._held: HeldRecords | None = None
         self._unread_held = 0
+        self._unreported: set[Decoder] = set()
         with self._connect() as client, Admin(client, request_timeout_ms=request_timeout_ms) as admin:
             info = admin.describe_topic(topic)
             self._topic_id = info.topic_id
@@ -245,6 +247,7 @@ class TopicTable:
         """
         is_whole = _are_whole_records(self._columns, schema) if is_whole is None else is_whole
         decoder = Decoder(self._columns, schema, self._on_error, is_whole=is_whole)
+        self._unreported.add(decoder)
         try:
             with self._connect() as client:
                 self._check_same_topic(client)
@@ -262,6 +265,11 @@ class TopicTable:
             self._failure = error
             raise
         finally:
+            self._report(decoder)
+
+    def _report(self, decoder: Decoder) -> None:
+        with suppress(KeyError):  # Another thread has reported it.
+            self._unreported.remove(decoder)
             for notice in decoder.notices():
                 self._notify(notice)
 
@@ -336,6 +344,19 @@ def _create_view(
 def fields_of(table: TopicTable) -> dict[str, Field]:
     """Return what is known of the table's fields and its key, by column name."""
     return {**table._columns.fields, "_key": table._columns.key}
+
+
+def with_text(table: TopicTable, names: Collection[str]) -> TopicTable:
+    """Return a table of the same records with the named columns as text. The two share their statistics."""
+    variant = copy(table)
+    variant._columns, variant._failure = table._columns.with_text(names), None
+    return variant
+
+
+def report_unfinished(table: TopicTable) -> None:
+    """Give the warnings of reads that were abandoned, as by a LIMIT. DuckDB may close them much later."""
+    for decoder in list(table._unreported):
+        table._report(decoder)
 
 
 def _filled(sample: Sample, batches: list[ConsumedBatch]) -> Sample:

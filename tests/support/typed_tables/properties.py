@@ -53,7 +53,9 @@ class World:
         return JsonView(RegistrySerializer(self.registry.url))
 
     def session(self):
-        options = Options(str(self.folder), table_options={"value_serializer": self.view()})
+        options = Options(
+            str(self.folder), table_options={"value_serializer": self.view()}, shows_stored_text=True
+        )
         return Session(self.client, [self.topic], options)
 
     @contextmanager
@@ -99,7 +101,7 @@ def _read_latest(world, sent):
 
 def _read_sql(world, sent):
     with world.session() as session:  # `run` would return the values as text.
-        return _columns(session._bound(f'from "{world.topic}"').to_arrow_table(), sent)
+        return _columns(session._relation(f'from "{world.topic}"').to_arrow_table(), sent)
 
 
 def _records(world):

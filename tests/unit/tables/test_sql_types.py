@@ -36,7 +36,9 @@ def view(registry):
 def session_of(cluster, client, view, tmp_path):
     def session_of(values, keys=None, **options):
         put(client, topic := cluster.topic(), values, keys=keys)
-        options = Options(str(tmp_path), table_options={"value_serializer": view, **options})
+        options = Options(
+            str(tmp_path), table_options={"value_serializer": view, **options}, shows_stored_text=True
+        )
         sessions.append(session := Session(client, [topic], options))
         return session, lambda sql: rows(session, sql.replace("TOPIC", f'"{topic}"'))
 
@@ -100,8 +102,33 @@ def test_queries_that_take_times_and_objects_for_text_still_run(session_of):
     assert run("select s->>'x', s.x, l->>0 from TOPIC where paid < '2024-03-25 09:00'") == [("a", "a", "1")]
     assert not session.warnings()
     assert run("select substr(paid, 11, 1) from TOPIC where paid like '2024-03%'") == [("T",)]
-    assert "basic" in session.warnings()[0]
+    assert "read paid as text" in session.warnings()[0]
+    assert run("select count(*) from TOPIC where paid < '2025' and s.x = 'a'") == [("1",)]
     assert run("select hour(paid) from TOPIC") == [("8",)]
+
+
+def test_a_field_that_is_only_shown_is_printed_as_it_is_stored(session_of):
+    stored, typed = "2024-03-25T10:00:00+02:00", "2024-03-25 08:00:00+00"
+    _, run = session_of([b'{"paid": "%b", "s": {"x": 1}}' % stored.encode()])
+    assert run("select * from TOPIC where _offset = 0")[0][:2] == (stored, '{"x":1}')
+    assert run("select t.paid, s.x from TOPIC t order by _offset") == [(stored, "1")]
+    for rest in ("order by 1", "order by p", "group by all", "where hour(paid) = 8"):
+        assert run(f"select paid as p from TOPIC {rest}") == [(typed,)]
+    assert run("describe TOPIC")[0][1] == "TIMESTAMP WITH TIME ZONE"
+
+
+def test_a_value_that_the_inferred_time_does_not_hold_makes_the_column_text_with_a_warning(session_of):
+    session, run = session_of(
+        [b'{"d": "soon"}' if n == 550 else b'{"d": "2024-03-25"}' for n in range(1_100)]
+    )
+    assert run("select max(d) from TOPIC") == [("soon",)]
+    assert "offset 550" in session.warnings()[0] and "letter by letter" in session.warnings()[1]
+
+
+def test_a_query_that_stops_early_still_names_the_fields_that_it_left_out(session_of):
+    session, run = session_of([b'{"n": 1, "rare": 1}' if n == 550 else b'{"n": 1}' for n in range(30_000)])
+    assert len(run("from TOPIC limit 600")) == 600
+    assert "'rare'" in session.warnings()[0]
 
 
 def test_counting_needs_no_field_to_fit(session_of):
