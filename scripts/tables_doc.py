@@ -23,7 +23,7 @@ from `streamkeep.blocking`.
 
 
 def document() -> str:
-    reading = map(class_section, (tables.TopicTable, tables.ScanStats, tables.ColumnError))
+    reading = map(class_section, (tables.TopicTable, tables.ScanStats, tables.ColumnError, tables.Notice))
     functions = (tables.to_arrow, tables.send_table, tables.send_table_async)
     stubs = (f"```python\n{function_stub(function)}\n```\n" for function in functions)
     return "\n".join([INTRODUCTION, "## Classes\n", *reading, "## Functions\n", *stubs])

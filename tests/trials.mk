@@ -1,7 +1,7 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python \
-	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables interop fuzz kafka-fuzz mutants \
+	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster growth
 
 # FAULTS is all, none, or a comma-separated list of kinds.
@@ -54,6 +54,10 @@ flights: setup ## A year of flights through six partitions, compared with pandas
 
 tables: setup ## Flights into pandas, Polars and DuckDB and back, and random predicates (FILE, PREDICATES, SEED)
 	$(BIN)/python -m tests.acceptance.tables $(if $(FILE),--file "$(FILE)") --predicates $(or $(PREDICATES),300) --seed $(or $(SEED),1)
+
+column-types: setup ## Random tables by every route in and out, and random queries beside DuckDB (EXAMPLES, SEED)
+	tests/connectors/servers.sh postgresql
+	$(BIN)/python -m tests.acceptance.column_types --examples $(or $(EXAMPLES),2000) --seed $(or $(SEED),0)
 
 streams-flights: setup ## Flights through a Streams application that is killed and paused (FILE)
 	$(BIN)/python -m tests.acceptance.streams.flights $(if $(FILE),"$(FILE)")
