@@ -193,9 +193,7 @@ class Session:
         if not _TYPE_ERROR.search(error.message):
             return []
         named = [name for name in rich if re.search(_word(name), self._statement, re.IGNORECASE)]
-        # Binding costs little, but every other attempt may read the whole topic.
-        singly = len(named) > 1 and isinstance(error.__cause__, duckdb.BinderException)
-        return [*([name] for name in named if singly), *([named] if named else [])]
+        return [[name] for name in named] + ([named] if len(named) > 1 else [])
 
     def _first_rows(self, *, has_rows: bool, as_json: bool) -> Result | None:
         with self._reporting_errors():
