@@ -86,12 +86,16 @@ class GroupShard:
             negative_deletes=kafka_sender is not None,
             accepts_unowned=kafka_sender is not None,
         )
-        if not validate_only:
-            try:
-                self.queues.reset(name, changes)
-                self.store.write(changes)
-            except StreamkeepError as error:
-                return fail_remaining(topics, failures, error)
+        return failures if validate_only else self._store_commit(name, topics, changes, failures)
+
+    def _store_commit(
+        self, name: str, topics: Sequence[TopicOffsets], changes: list[Change], failures: list[CommitFailure]
+    ) -> list[CommitFailure]:
+        try:
+            self.queues.reset(name, changes)
+            self.store.write(changes)
+        except StreamkeepError as error:
+            return fail_remaining(topics, failures, error)
         return failures
 
     def check_kafka_committer(self, name: str, sender: Identity) -> Member | None:

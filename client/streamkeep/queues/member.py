@@ -89,17 +89,14 @@ class QueueMember:
         options: QueueOptions,
         decoder: BatchDecoder,
     ) -> None:
-        self.client = client
-        self.queue = queue
-        self.options = options
+        self.client, self.queue, self.options = client, queue, options
         self.job_type: type[AnyJob] = Job
         self.failure: StreamkeepError | None = None
         """The fatal error that has stopped this worker, such as a deleted topic, or None."""
         self.stopped = asyncio.Event()
         """An event that is set once the worker starts no more jobs, after `stop` or a fatal error."""
         self.on_jobs_lost: Callable[[], None] | None = None
-        self._definition = definition
-        self._decoder = decoder
+        self._definition, self._decoder = definition, decoder
         self._request = _join_request(queue, definition, options)
         self._session = MemberSession(client, self._request, self, extension=self)
         self._writer = LetterWriter(client, queue, definition.dead_letters)

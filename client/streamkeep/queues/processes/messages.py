@@ -1,4 +1,4 @@
-"""The messages between a queue's worker and its child processes. This module performs no I/O.
+"""The messages between a queue's worker and its child processes.
 
 Each is a length and that many bytes. A child begins with READY. It answers each job with READY if the handler
 returned, or else with a `Report`. Before that it may send reports that settle the job, which the worker
