@@ -123,5 +123,8 @@ KAFKA_PYTHON = Program(
     is_secure=True,
 )
 FAUST = Program(
-    "faust", "0.15.3", partial(install_python, "faust", "faust-streaming==0.15.3", "cramjam"), check_faust
+    "faust",
+    "0.15.3",
+    partial(install_python, "faust", "faust-streaming==0.15.3", "aiokafka==0.12.0", "cramjam"),
+    check_faust,
 )
