@@ -59,10 +59,10 @@ async def _checked(
         cluster.warn(f"The {kind}s were not checked: {error.message}")
         return []
     except StreamkeepError as error:
-        reason = error.message or str(error)
+        problem = Problem if error.retriable else Lasting
+        return [problem(kind, EVERY, f"cannot be checked: {error.message or error}")]
     except TimeoutError:
-        reason = f"there was no answer in {seconds_text(timeout_s)}"
-    return [Problem(kind, EVERY, f"cannot be checked: {reason}")]
+        return [Problem(kind, EVERY, f"cannot be checked: there was no answer in {seconds_text(timeout_s)}")]
 
 
 async def _connectors(cluster: Cluster) -> list[Problem]:
