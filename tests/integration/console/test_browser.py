@@ -272,7 +272,7 @@ def test_a_query_can_read_past_records_that_do_not_fit(page, cluster):
     page.get_by_role("button", name="Run").click()
     expect(page.locator("#result td")).to_have_text(["1", "NULL"])
     expect(page.locator("#result h2")).to_have_text("2 rows")
-    expect(page.locator("#result .notice")).to_contain_text("read as NULL in 1 record.")
+    expect(page.locator("#result .notice")).to_contain_text("1 of the records did not fit their columns")
     page.reload()
     expect(page.get_by_label("Read values that do not fit as NULL")).to_be_checked()
     expect(page.locator("#content > .command")).to_contain_text("--on-error null")
