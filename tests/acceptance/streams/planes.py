@@ -100,6 +100,7 @@ def run(cluster, producer, flights, planes):
             if number == ROUNDS // 2:
                 processes.pop().kill()
                 print(f"killed one of two processes after {committed():,} records of flights")
+    assert processes[0].returncode == 130, "the other process did not stop cleanly"
     assert start(cluster, "--until", "end").wait(TIMEOUT_S) == 0
     return changes
 
