@@ -60,8 +60,8 @@ async def trust_every_return(self, slot, job):
         await self._handler(job)
 
 
-def _mutant(name, mistake, owner, attribute, broken, *, look=in_queues):
-    return Mutant(name, mistake, partial(patch.object, owner, attribute, broken), look)
+def _mutant(name, mistake, owner, attribute, broken, *, look=in_queues, first_seed=0):
+    return Mutant(name, mistake, partial(patch.object, owner, attribute, broken), look, first_seed)
 
 
 MUTANTS = (
@@ -107,6 +107,7 @@ MUTANTS = (
         Dispatcher,
         "blocked_total",
         property(lambda self: self.blocked_count),
+        first_seed=2,
     ),
     _mutant(
         "retry-to-any-worker",
@@ -123,5 +124,6 @@ MUTANTS = (
         "decoded_bytes",
         property(lambda self: self.size_bytes),
         look=in_queue_programs,
+        first_seed=1,
     ),
 )
