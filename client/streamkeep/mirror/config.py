@@ -45,7 +45,7 @@ _TOPIC_PATTERN = re.compile(r"[a-zA-Z0-9._*-]{1,249}")
 MAX_PATTERNS = 1_000
 _PATTERN_LISTS = ("topics", "exclude_topics", "groups", "exclude_groups")
 _KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls", "compression", "start")
-_CODECS = (SOURCE_CODEC, *(each.name.lower() for each in Codec))
+_CODECS = (*(each.name.lower() for each in Codec), SOURCE_CODEC)
 _SECURITY_KEYS = ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)
 
 
