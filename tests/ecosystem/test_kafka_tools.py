@@ -65,7 +65,7 @@ def test_replicas_are_reassigned_and_the_preferred_leader_is_elected(dev, kafka,
     elected = kafka("leader-election", "--election-type preferred --topic moved --partition 0")
     assert re.search("Successfully completed|Valid replica already elected", elected)
     assert re.search(r"Leader: 3\s+Replicas: 3,1,2\s", kafka("topics", "--describe --topic moved"))
-    assert streamctl(dev, "consume moved --from earliest -c 3").split() == ["1", "2", "3"]
+    assert streamctl(dev, "consume moved -c 3").split() == ["1", "2", "3"]
 
 
 def test_the_quorum_is_described(kafka):
