@@ -163,7 +163,8 @@ class Decoder:
             with suppress(*_PARSE_ERRORS):
                 return [nulls if value is None else parse(value) for value in values]
         if not self._fields:  # No column depends on the values, so they need not be objects.
-            for value in filter(None, values):
+            is_encoded = not self._formats.are_json(values)
+            for value in (each for each in values if each and (is_encoded or b"{" in each)):
                 with suppress(*CONVERSION_ERRORS):
                     self._parse(value)
             return []

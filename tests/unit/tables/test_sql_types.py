@@ -183,5 +183,7 @@ async def test_keys_that_only_look_like_schema_ids_cost_few_requests(registry, v
     registry.requests.clear()
     while not key_view.can_decode(keys):
         await key_view.prepare(keys)
+    for lookup in view._registry._lookups.values():  # They must not outlive the registry.
+        lookup.join()
     assert list(map(key_view.decode, keys)) == keys and len(registry.requests) < 100
     assert view.decode(avro(registry, record(new="string"), {"new": "ab"})) == b'{"new":"ab"}'
