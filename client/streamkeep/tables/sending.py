@@ -51,9 +51,8 @@ def send_table(
     ISO 8601, NaN becomes null, and decimals keep their digits. The values of a `TopicTable` are sent
     unchanged, so they keep the fields that have no column.
 
-    The columns' types are published in the header `streamkeep.types`. `columns` declares other types, as for
-    `TopicTable`, and the values are converted to them. Text that is declared as "json" is sent as the JSON
-    that it holds, and a column that is declared as "double" keeps its NaN.
+    The columns' types are published in the header `streamkeep.types`. `columns` converts columns to other
+    types, as for `TopicTable`. Text declared as "json" is sent as that JSON, and a "double" keeps its NaN.
 
     The producer must not have serializers. Raises ValueError for a column or row that cannot be sent, and the
     error of the first delivery that fails. Earlier rows may have been stored by then; pass a transaction to
