@@ -283,7 +283,7 @@ class Member:
     async def run_hook(self, notice: Notice) -> None:
         """Call the application's hook for a change of assignment."""
         try:
-            answer = self.hooks[notice.kind](notice.partitions)
+            answer: object = self.hooks[notice.kind](notice.partitions)
             if inspect.isawaitable(answer):
                 answer = await answer
             if isinstance(answer, UNRUN):

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
-import marshal
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from types import UnionType
 from typing import Any, TypeAlias, TypeVar, get_args, get_origin
 
 import msgspec
@@ -23,11 +21,6 @@ from streamkeep.streams.shapes import classes_in, fields_of, runs_user_code
 from streamkeep.user_functions import check_methods
 
 T = TypeVar("T")
-
-_BUILT_IN = (Any, UnionType, type(None), bool, int, float, str, list, tuple, dict)
-"""The types that `marshal` tells apart. `bytes` is not one, because it writes every buffer as bytes."""
-_MARSHAL_VERSION = 2
-"""The last version whose output does not depend on which objects are shared or interned."""
 
 Format: TypeAlias = type[T] | Serializer[T]
 """A type that msgspec can decode from JSON, a pydantic model, `str`, `bytes`, or any `Serializer`."""
@@ -221,21 +214,9 @@ def state_codec(kind: Any) -> Codec:
     It is stricter than `json_codec`: a stored value must decode to the same Python types, not merely to an
     equal value. Decoding raises ValueError if the data has a field that `kind` no longer declares.
     """
-    is_builtin = all(each in _BUILT_IN for _, each in classes_in(kind))
-    is_same = _identical_builtins if is_builtin else identical
-    codec = replace(json_codec(kind), encode_state=StoredJson(kind, is_same).encode_state, stored=None)
+    codec = replace(json_codec(kind), encode_state=StoredJson(kind, identical).encode_state, stored=None)
     has_fields = any(fields_of(each) for _, each in classes_in(kind))
     return replace(codec, decode=partial(_decode_all_fields, codec.decode)) if has_fields else codec
-
-
-def _identical_builtins(value: Any, back: Any) -> bool:
-    """Like `identical`, but several times faster for values that consist only of built-in types."""
-    try:
-        if marshal.dumps(value, _MARSHAL_VERSION) == marshal.dumps(back, _MARSHAL_VERSION):
-            return True
-    except ValueError:  # The value has another class.
-        pass
-    return identical(value, back)
 
 
 def _equal(kind: Any, value: Any, back: Any) -> bool:

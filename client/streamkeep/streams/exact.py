@@ -13,7 +13,7 @@ from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
 from functools import cache, cached_property
-from itertools import chain
+from itertools import chain, compress
 from math import isfinite
 from typing import Any
 from uuid import UUID
@@ -33,6 +33,8 @@ have set is stored. Earlier releases take the second space for part of the JSON.
 """
 
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
+_NESTING = frozenset({list, tuple})
+_FLAT = _SCALARS | _NESTING
 _CONTAINERS = (dict, list, tuple, deque, set, frozenset)
 _SEQUENCES = {kind.__name__: kind for kind in (list, tuple, set, frozenset)}
 _MAPPINGS = {kind.__name__: kind for kind in (dict, Counter, OrderedDict)}
@@ -124,8 +126,12 @@ def _identical_containers(value: Any, back: Any) -> bool:
 def _identical_items(values: Any, backs: Any) -> bool:
     if len(values) > _FEW_ITEMS:
         kinds = list(map(type, values))
-        if _SCALARS.issuperset(kinds) and kinds == list(map(type, backs)) and values == backs:
-            return True
+        if _FLAT.issuperset(kinds) and kinds == list(map(type, backs)) and values == backs:
+            # Only the types within lists and tuples are left to compare, which takes one call for each level.
+            nested = list(map(_NESTING.__contains__, kinds))
+            return _identical_items(
+                *(list(chain.from_iterable(compress(each, nested))) for each in (values, backs))
+            )
     for value, back in zip(values, backs, strict=False):
         is_equal_scalar = (kind := type(value)) in _SCALARS and kind is type(back) and value == back
         if not is_equal_scalar and not identical(value, back):

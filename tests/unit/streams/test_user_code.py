@@ -29,6 +29,7 @@ from streamkeep.streams import (
 )
 from streamkeep.streams.codecs import source_codec
 from streamkeep.streams.engine.context import Write
+from streamkeep.streams.exact import identical
 from streamkeep_common.limits import MAX_BATCH_BYTES
 
 # --- kinds of functions ---
@@ -331,3 +332,10 @@ def test_a_condition_without_a_truth_value_fails_its_record():
         for length in (2, 1):
             test.send("in", length, key="k")
         assert (test.read("out"), test.metrics.failed) == ([("k", 1)], 1)
+
+
+@pytest.mark.parametrize(("value", "back"), [(True, 1), ((1,), [1]), (Pair("a", 1), ("a", 1)), (1.0, 1)])
+def test_comparing_many_states_at_once_notices_one_changed_type(value, back):
+    states = [(number, (1.5, 2)) for number in range(20)]
+    assert identical([*states, (0, (value,))], [*states, (0, (value,))])
+    assert not identical([*states, (0, (value,))], [*states, (0, (back,))])

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from streamkeep.consumer.group.unfinished import next_serial
+from streamkeep.groups.unfinished import next_serial
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidTransactionStateError, StreamkeepError
 

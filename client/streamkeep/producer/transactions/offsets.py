@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Protocol
 from weakref import WeakKeyDictionary
 
-from streamkeep.consumer.group.unfinished import UNFINISHED
 from streamkeep.groups.offsets import CommittedOffset, topic_offsets, with_topic_name
+from streamkeep.groups.unfinished import UNFINISHED
 from streamkeep.producer.transactions.session import TransactionSession
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnknownTopicError
