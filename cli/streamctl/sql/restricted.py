@@ -94,33 +94,31 @@ async def run_query(
         raise CommandError(f"the query has more than {MAX_QUERY_CHARACTERS:,} characters", ExitCode.USAGE)
     with tempfile.TemporaryDirectory(prefix="streamctl-sql-") as folder:
         limits = max_rows, memory_bytes
-        request = Request(
-            sql,
-            bootstrap,
-            dict(security),
-            folder,
-            *limits,
-            on_error,
-            dict(registry or {}),
-            dict(columns or {}),
-        )
-        try:
-            message = msgspec.json.encode(request)
-        except UnicodeEncodeError:
-            raise CommandError("the query is not valid Unicode", ExitCode.USAGE) from None
-        child = await ChildProcess.start(f"{__package__}.child", env=child_environment(), isolated=True)
-        try:
-            child.send(message)
-            async with asyncio.timeout(timeout_s):
-                return await _result_of(child, on_progress)
-        except TimeoutError:
-            raise CommandError(
-                f"the query was stopped after {timeout_s:g} s; narrow it with a condition on _timestamp, or "
-                "run it with `streamctl sql`",
-                ExitCode.UNAVAILABLE,
-            ) from None
-        finally:
-            await child.close()
+        reading = on_error, dict(registry or {}), dict(columns or {})
+        request = Request(sql, bootstrap, dict(security), folder, *limits, *reading)
+        return await _run_child(request, timeout_s, on_progress)
+
+
+async def _run_child(
+    request: Request, timeout_s: float, on_progress: Callable[[int], None] | None
+) -> QueryResult:
+    try:
+        message = msgspec.json.encode(request)
+    except UnicodeEncodeError:
+        raise CommandError("the query is not valid Unicode", ExitCode.USAGE) from None
+    child = await ChildProcess.start(f"{__package__}.child", env=child_environment(), isolated=True)
+    try:
+        child.send(message)
+        async with asyncio.timeout(timeout_s):
+            return await _result_of(child, on_progress)
+    except TimeoutError:
+        raise CommandError(
+            f"the query was stopped after {timeout_s:g} s; narrow it with a condition on _timestamp, or "
+            "run it with `streamctl sql`",
+            ExitCode.UNAVAILABLE,
+        ) from None
+    finally:
+        await child.close()
 
 
 async def _result_of(child: ChildProcess, on_progress: Callable[[int], None] | None) -> QueryResult:
