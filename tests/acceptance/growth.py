@@ -17,6 +17,7 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
+from streamctl.errors import ExitCode
 from streamkeep import Admin, Consumer, Producer
 from tests.support.cli.program import STREAMCTL, Streamctl
 from tests.support.processes.cluster import Cluster
@@ -67,12 +68,15 @@ class Trial:
         print("  streamctl", *words, flush=True)
         await self.end(await self.start(*words), code)
 
-    async def rebalance_until_copying(self, rate=RATE):
+    async def rebalance_until_copying(self, rate=RATE, attempts=3):
         """Start a rebalance, and return its process and a large move that is in progress."""
         print(f"  streamctl cluster rebalance --yes --rate {rate}", flush=True)
         process = await self.start("cluster", "rebalance", "--yes", "--rate", rate, "--timeout", "90")
         while not (moves := [each for each in await self.admin.list_reassignments(["bulk"]) if each.adding]):
-            assert process.returncode is None, "the rebalance ended before a move was seen"
+            if process.returncode is not None:  # a busy machine can cost the coordinators their quorum
+                await self.end(process, ExitCode.UNAVAILABLE)
+                assert attempts > 1, "the cluster stays unavailable"
+                return await self.rebalance_until_copying(rate, attempts - 1)
             await asyncio.sleep(0.05)
         return process, moves[0]
 

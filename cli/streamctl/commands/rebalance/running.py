@@ -12,7 +12,12 @@ from streamctl.errors import CommandError, ExitCode, exit_code_for
 from streamctl.reports.moves import moves_in_progress
 from streamctl.text import counted
 from streamkeep import StreamkeepError
-from streamkeep_common.errors import InvalidReplicaAssignmentError, UnknownTopicError, from_proto
+from streamkeep_common.errors import (
+    InvalidReplicaAssignmentError,
+    NoQuorumError,
+    UnknownTopicError,
+    from_proto,
+)
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -69,6 +74,8 @@ class Run:
         described, topics = await asyncio.gather(
             admin.describe_cluster(), admin.describe_topics(schedule.topics)
         )
+        if described.stale:
+            raise NoQuorumError("the coordinators have no quorum")
         for topic in topics:
             if topic.HasField("error") and not isinstance(
                 error := from_proto(topic.error), UnknownTopicError
