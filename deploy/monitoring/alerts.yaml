@@ -203,10 +203,15 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations: {summary: "a failover of link {{ $labels.link }} would lose the last {{ $value | humanizeDuration }}"}
+  - alert: StreamkeepMirrorMoveUnfinished
+    expr: max by (namespace, link) (streamkeep_mirror_link_topics{state=~"source-frozen|promoting"}) > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations: {summary: "an unfinished switchover or failover of link {{ $labels.link }} keeps producers from writing"}
   - alert: StreamkeepMirrorTopicNeedsAttention
     expr: >-
       max by (namespace, link, state) (
-        streamkeep_mirror_link_topics{state!~"copying|promoted"}
+        streamkeep_mirror_link_topics{state!~"copying|promoted|source-frozen|promoting"}
       ) > 0
     for: 2m
     labels: {severity: warning}

@@ -103,14 +103,18 @@ class Regions:
         """Run an operation that takes a link's config and a client of each cluster."""
         return await self.start("operator", config, lambda *arguments: operation(*arguments, **options))[1]
 
-    async def run_link(self, config, *, topics=None):
-        """Start a link, wait until it has caught up with `topics` or all, and return its machine and task."""
+    def start_link(self, config):
+        """Start a link, and return its machine and task."""
 
         async def link(config, source, destination):
             async with open_source(config, source) as opened:
                 await Link(config, opened, destination).run()
 
-        machine, task = self.start(f"link-{len(self.simulation.processes)}", config, link)
+        return self.start(f"link-{len(self.simulation.processes)}", config, link)
+
+    async def run_link(self, config, *, topics=None):
+        """Start a link, wait until it has caught up with `topics` or all, and return its machine and task."""
+        machine, task = self.start_link(config)
         await self.caught_up(config if topics is None else replace(config, topics=tuple(topics)))
         return machine, task
 

@@ -8,7 +8,7 @@ from collections.abc import Collection
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import topics_of_link
-from streamkeep.mirror.checkpoints import has_stopped_at
+from streamkeep.mirror.checkpoints import is_about_record
 from streamkeep.mirror.config import KAFKA_SCHEME, STATE_PREFIX, check_link_name, is_link_name
 from streamkeep.mirror.state import CONTROL, LinkState, read_checkpoints, read_state, state_name, store
 from streamkeep.mirror.status import MirrorStatus, link_status
@@ -109,7 +109,7 @@ async def skip_record(client: Client, name: str, partition: TopicPartition, offs
             advice="Pause the topic instead, so that it no longer holds up the link's other topics.",
         )
     checkpoints = await read_checkpoints(client, name, state, [mirror])
-    if partition not in checkpoints or not has_stopped_at(checkpoints[partition], offset):
+    if partition not in checkpoints or not is_about_record(checkpoints[partition].error, offset):
         raise InvalidRequestError(
             f"the copying of {partition} has not stopped at offset {offset}",
             advice=f"`streamctl mirror status {name}` names the record at which a partition has stopped.",

@@ -122,9 +122,9 @@ def before_append(
     return changed
 
 
-def has_stopped_at(checkpoint: MirrorCheckpoint, offset: int) -> bool:
-    """Return whether copying has stopped because the record at `offset` cannot be copied."""
-    return f"the record at offset {offset} cannot be copied" in checkpoint.error
+def is_about_record(error: str, offset: int) -> bool:
+    """Return whether an error says that the record at `offset` cannot be copied."""
+    return f"the record at offset {offset} cannot be copied" in error
 
 
 def with_skip(checkpoint: MirrorCheckpoint, end_offset: int, next_offset: int) -> MirrorCheckpoint:

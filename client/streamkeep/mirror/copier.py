@@ -26,6 +26,7 @@ from streamkeep.mirror.state import read_checkpoints
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
+    InvalidBatchError,
     InvalidRequestError,
     NotLeaderError,
     OffsetOutOfRangeError,
@@ -180,12 +181,16 @@ class _Attempt:
     async def run(self) -> None:
         """Copy until an error or a truncation of the mirror ends the attempt."""
         await self._resume()
-        await self._skip_if_asked()
         await self._check_last_batch()
         offset = self._appender.end_offset
         while True:
             try:
                 await self._copy_from(offset)
+            except InvalidBatchError as error:
+                await self._appender.flush()
+                if not await self._skip_if_asked(error):
+                    raise
+                offset = self._appender.end_offset
             except OffsetOutOfRangeError:
                 await self._appender.flush()
                 await self._check_for_divergence()
@@ -208,15 +213,19 @@ class _Attempt:
         if not self._checkpoint.epochs and self._checkpoint.intact_from < first == end:
             await self._commit(checkpoints.after_cut(self._checkpoint, first, is_empty=True))
 
-    async def _skip_if_asked(self) -> None:
-        """Leave out the record at which copying has stopped, if an operator has asked for that."""
+    async def _skip_if_asked(self, error: InvalidBatchError) -> bool:
+        """Leave out the record that `error` is about, if an operator has asked for that. The records before
+        it must have been appended.
+        """
         end, number = self._appender.end_offset, self._topic_partition.partition
         offset = self._destination.state.control_of(self._mirror).skips.get(number, -1)
-        if checkpoints.has_stopped_at(self._checkpoint, offset) and end <= offset:
-            _logger.warning("skipping offsets %d to %d of %s, as asked", end, offset, self._topic_partition)
-            await self._commit(checkpoints.with_skip(self._checkpoint, end, offset + 1))
-            self._appender.skip_to(offset + 1)
-            await self._appender.flush()
+        if end > offset or not checkpoints.is_about_record(error.message, offset):
+            return False
+        _logger.warning("skipping the record at offset %d of %s, as asked", offset, self._topic_partition)
+        await self._commit(checkpoints.with_skip(self._checkpoint, end, offset + 1))
+        self._appender.skip_to(offset + 1)
+        await self._appender.flush()
+        return True
 
     async def _check_last_batch(self) -> None:
         """Truncate the mirror if its last batch is not the one that the source has at that offset."""

@@ -32,6 +32,7 @@ _FROZEN = (
 )
 _GROWING = "the old source is still writable, and has records that this cluster lacks"
 _PAUSED = "an operator has paused the topic; `streamctl mirror resume` continues copying it"
+_RECOPYING = "the link has cut or emptied partitions, which lack older records until they are copied again"
 _RELAYED = "the source is itself a mirror, so the lag is unknown; see the status of the link into the source"
 _EXPIRING = (
     "the lag exceeds delete_retention_ms, so the link may have to empty this mirror and copy it again; back "
@@ -202,22 +203,27 @@ def _topic(
         status = replace(status, state=State.PAUSED.value, detail=_PAUSED, lag_records=None, stopped={})
     point = state.point_of(topic)
     if point is None:
-        return status
+        was_cut = topic.mirror.last_cut_version > max(1, state.seed_of(topic).mirror_version)
+        return _recopying(status) if was_cut else status
     skipped = status.skipped_offsets + sum(left_out(point, topic).values())
     return _with_lag(replace(status, skipped_offsets=skipped), point, topic, now_ms)
+
+
+def _recopying(status: MirrorTopicStatus) -> MirrorTopicStatus:
+    status = replace(status, lag_records=None)
+    return (
+        replace(status, state=State.RECOPYING.value, detail=_RECOPYING)
+        if status.state == State.COPYING
+        else status
+    )
 
 
 def _with_lag(
     status: MirrorTopicStatus, point: StoredPoint, mirror: TopicInfo, now_ms: int
 ) -> MirrorTopicStatus:
     """Return `status` with the age of `point`, unless that says nothing about what a failover would keep."""
-    if voided := voided_partitions(point, mirror):
-        if status.state != State.COPYING:
-            return replace(status, lag_records=None)
-        detail = (
-            f"{len(voided)} of its partitions were cut, and lack older records until they are copied again"
-        )
-        return replace(status, state=State.RECOPYING.value, detail=detail, lag_records=None)
+    if voided_partitions(point, mirror):
+        return _recopying(status)
     if point.is_from_mirror:
         return replace(status, detail=status.detail or _RELAYED, lag_records=None)
     lag_s, settings = _age_s(point.asked_ms, now_ms), settings_in(mirror)

@@ -2,13 +2,17 @@
 
 from unittest.mock import patch
 
-from streamkeep.mirror import copier
+from streamkeep.mirror import copier, status
+from streamkeep.mirror.operations import failback, plans
+from streamkeep.mirror.operations.failover import Promotion
+from streamkeep_broker.groups import offsets
 from streamkeep_broker.log.background.cleaner import Cleaner
 from streamkeep_broker.log.producers.producer_states import ProducerStates
 from streamkeep_broker.mirroring.cuts import Cutter
 from streamkeep_broker.services.restore_points import _Attempt
 from streamkeep_common.topics import TRANSACTIONS_TOPIC
 from streamkeep_proto.v1.metadata_pb2 import CUT_TAIL, MirrorCut
+from tests.sim.mirroring import operator_story
 from tests.sim.mirroring.story import run_seed
 from tests.sim.mutant import Mutant, look_with
 
@@ -63,7 +67,63 @@ def lead_without_cutting():
     return patch.object(Cutter, "begin", begin)
 
 
-MUTANTS = tuple(
+def before_the_oracle(seed):
+    return look_with(operator_story.run_seed, seed)
+
+
+def trust_a_voided_point():
+    return patch.object(status, "voided_partitions", lambda _stored, _mirror: [])
+
+
+def conceal_a_second_copy():
+    async def may_drop_tombstones(_self, _pair, _kept, _age_ms):
+        return False
+
+    return patch.object(failback._Planner, "_may_drop_tombstones", may_drop_tombstones)
+
+
+def freeze_before_checking():
+    async def check_groups(_self, _mirrors, _state):
+        """The switchover finds the busy group only when it sets the offsets."""
+
+    return patch.object(Promotion, "check_groups", check_groups)
+
+
+def keep_acls_to_one_direction():
+    return patch.object(failback, "handed_over", lambda _live, demoted, _in_both: demoted)
+
+
+def rewind_moved_groups():
+    return patch.object(offsets, "mirror_period", lambda _image, _topic_id: 0)
+
+
+def skip_from_the_branch():
+    return patch.object(plans, "first_new_offset", lambda kept_offset, _used_offset, skip: kept_offset + skip)
+
+
+_OF_VERDICTS = tuple(
+    Mutant(name, mistake, break_it, before_the_oracle, first_seed)
+    for name, mistake, break_it, first_seed in (
+        ("mirror-void-lag", "the lag counts a restore point that a cut has voided", trust_a_voided_point, 0),
+        (
+            "mirror-silent-recopy",
+            "a failback hides that the link may empty a mirror",
+            conceal_a_second_copy,
+            0,
+        ),
+        (
+            "mirror-late-refusal",
+            "a switchover freezes the source before it refuses",
+            freeze_before_checking,
+            0,
+        ),
+        ("mirror-acl-returns", "the reversed link keeps a revoked rule", keep_acls_to_one_direction, 0),
+        ("mirror-group-rewound", "the link rewinds a group that has moved", rewind_moved_groups, 0),
+        ("mirror-offsets-reused", "every failover skips from its own branch", skip_from_the_branch, 0),
+    )
+)
+
+MUTANTS = _OF_VERDICTS + tuple(
     Mutant(name, mistake, break_it, between_two_clusters, first_seed)
     for name, mistake, break_it, first_seed in (
         ("mirror-no-hold", "a restore point does not hold commits", take_points_without_a_hold, 1),

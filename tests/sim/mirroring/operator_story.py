@@ -5,9 +5,9 @@ status, drill, plan and report. The steps follow each other; `story.py` has the 
 import asyncio
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
+from functools import partial
 
 from streamkeep import Acl, Consumer, Producer, QueueConsumer
-from streamkeep.mirror.link import Link, open_source
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
@@ -104,7 +104,7 @@ class Clients:
                 rejected += rejects
                 self._operator.note("jobs worked")
         if rejected:
-            await self._operator.patiently(lambda: live.admin.discard_dead_letters(QUEUE))
+            await with_retries(live.client, partial(live.admin.discard_dead_letters, QUEUE))
             self._oracle.acknowledge(discarded=(await live.admin.describe_queue(QUEUE)).redrive_offset)
 
     async def pause(self):
@@ -133,9 +133,6 @@ class Operator:
     def now_s(self):
         return self.live.client.clock.now_ms() / 1_000
 
-    async def patiently(self, call):
-        return await with_retries(self.live.client, call)
-
     async def play(self):
         for topic, settings in SETTINGS.items():
             await self.live.admin.create_topic(topic, partitions=1, settings=settings)
@@ -160,12 +157,7 @@ class Operator:
     # --- the link and its verdicts ---
 
     def start_link(self):
-        async def link(config, source, destination):
-            async with open_source(config, source) as opened:
-                await Link(config, opened, destination).run()
-
-        name = f"link-{len(self.regions.simulation.processes)}"
-        self.link = self.link or self.regions.start(name, self.config, link)
+        self.link = self.link or self.regions.start_link(self.config)
 
     async def stop_link(self):
         if self.link is not None:

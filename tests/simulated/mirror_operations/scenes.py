@@ -6,6 +6,7 @@ from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.failover import failover
 from streamkeep.mirror.operations.from_kafka import switchover_from_kafka
 from streamkeep_common.errors import RestorePointUnavailableError
+from tests.support.waiting import eventually
 
 
 def fail_over(config, _source, destination, **options):
@@ -32,6 +33,17 @@ async def mirrored(regions, topic="t", **settings):
     await regions.east.commit(topic, b"old", offset=1)
     config = regions.config(topic, name=f"dr-{topic}")
     return config, await regions.run_link(config)
+
+
+async def topic_status(regions, config, **wanted):
+    """Wait until the status of the link's first topic has these values, and return it."""
+
+    async def check():
+        topic = (await regions.west.admin.describe_mirror(config.name)).topics[0]
+        assert {name: getattr(topic, name) for name in wanted} == wanted
+        return topic
+
+    return await eventually(check, 20)
 
 
 async def disaster(regions, topic="t"):

@@ -9,6 +9,7 @@ import pytest
 
 from streamkeep import Consumer, Producer, errors
 from streamkeep.mirror.operations.drill import drill
+from streamkeep.mirror.operations.failover import Promotion
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import cancel_switchover, switchover
 from streamkeep.mirror.state import seed_mirrors
@@ -88,8 +89,13 @@ async def test_a_transaction_that_stays_open_is_aborted(regions):
 
 @in_two_regions
 async def test_a_cancellation_that_races_with_the_promotion_leaves_one_side_writable(regions):
-    outcomes = set()
-    for number, delay_s in enumerate((0, 0.002, 0.004, 0.006, 0.008, 0.012, 0.02, 0.05)):
+    outcomes, prepare = set(), Promotion.prepare
+
+    async def prepare_slowly(promotion, promoting, *arguments):
+        await regions.sleep(1 if promoting[0].name == "t6" else 0)  # The last cancellation surely wins.
+        return await prepare(promotion, promoting, *arguments)
+
+    for number, delay_s in enumerate((0, 0.004, 0.008, 0.012, 0.02, 0.05, 0.1)):
         topic, promoting = f"t{number}", asyncio.Event()
         config, link = await mirrored(regions, topic)
 
@@ -106,7 +112,9 @@ async def test_a_cancellation_that_races_with_the_promotion_leaves_one_side_writ
             regions.operate(switchover, config, progress=progress),
             regions.start("other", config, cancel)[1],
         ]
-        for result in await asyncio.gather(*racing, return_exceptions=True):
+        with patch.object(Promotion, "prepare", prepare_slowly):
+            results = await asyncio.gather(*racing, return_exceptions=True)
+        for result in results:
             assert not isinstance(result, Exception) or isinstance(result, errors.StreamkeepError)
         outcomes.add((await regions.east.state(topic), await regions.west.state(topic)))
         await regions.stop_link(link)

@@ -79,6 +79,9 @@ BAD: dict[str, dict[str, str]] = {
     "StreamkeepQueueAtLimit": {f"streamkeep_queue_at_limit{{{QUEUE}}}": "1"},
     "StreamkeepQueueJobStuck": {f"streamkeep_queue_oldest_lease_seconds{{{QUEUE}}}": "4000"},
     "StreamkeepMirrorLagging": {f'streamkeep_mirror_lag_seconds{{{LABELS}, link="l"}}': "45"},
+    "StreamkeepMirrorMoveUnfinished": {
+        f'streamkeep_mirror_link_topics{{{LABELS}, link="l", state="source-frozen"}}': "1"
+    },
     "StreamkeepMirrorTopicNeedsAttention": {
         f'streamkeep_mirror_link_topics{{{LABELS}, link="l", state="source-gone"}}': "1"
     },

@@ -324,11 +324,6 @@ def ends_of(stored: Iterable[StoredPoint | None]) -> dict[TopicPartition, int]:
     return {each: partition.end_offset for point in points for each, partition in partitions_of(point)}
 
 
-def groups_of(stored: Iterable[StoredPoint | None]) -> list[str]:
-    """Return the names of the groups that have offsets in the stored restore points."""
-    return sorted({group.group for each in stored if each is not None for group in each.point.groups})
-
-
 def is_from_kafka(stored: StoredPoint | None) -> bool:
     """Return whether there is a stored restore point, and it was taken in a Kafka cluster."""
     return stored is not None and stored.is_from_kafka

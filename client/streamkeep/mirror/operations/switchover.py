@@ -81,8 +81,8 @@ async def switchover(
         if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
             move = _Move(config, source, destination, report, progress)
             await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
-        if moving and not dry_run:
-            await _demote(config, source, destination, moving, report, progress=progress)
+        if promoted := [each for each in moving if not dry_run or each not in mirrors]:
+            await _demote(config, source, destination, promoted, report, dry_run=dry_run, progress=progress)
 
     await with_retries(source, attempt)
     report.warnings = list(dict.fromkeys(report.warnings))  # A retry repeats its warnings.
@@ -96,6 +96,7 @@ async def _demote(
     moved: Sequence[TopicInfo],
     report: Report,
     *,
+    dry_run: bool,
     progress: Progress,
 ) -> None:
     """Turn the source's copies of the `moved` topics into mirrors, and add any warnings to `report`."""
@@ -105,7 +106,7 @@ async def _demote(
         plans.check_promoted(*pair)
     # Only the warnings are shared. The demotion would overwrite the promotion's other results.
     demoted = Report(warnings=report.warnings)
-    await Demotion(config, source, destination, pairs, demoted, progress=progress).run()
+    await Demotion(config, source, destination, pairs, demoted, progress=progress).run(dry_run=dry_run)
 
 
 class _Move:
@@ -239,7 +240,12 @@ async def cancel_switchover(
     frozen, report = plans.plan_cancellation(config.name, selected, topics)
     mirrors = [] if destination is None else list((await namesakes(destination, frozen)).values())
     plans.check_not_promoted(mirrors)
-    if destination is not None:  # A forced cancellation may have left the destination halfway.
+    if destination is None and frozen:
+        report.warnings.append(
+            "the destination was not asked, and may have become writable; keep clients away from it, and "
+            "if it returns like that, run a failback with --keep-source"
+        )
+    if destination is not None and report.unchanged_topics:  # A forced cancellation may have preceded.
         halfway = await namesakes(destination, [selected[each] for each in report.unchanged_topics])
         if stuck := [each for each in halfway.values() if plans.is_halfway(each, config.name)]:
             report.warnings.append(f"the promotion of {listed(each.name for each in stuck)} is given up")
