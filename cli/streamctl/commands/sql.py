@@ -112,6 +112,7 @@ def _query(
     from streamctl.sql.session import Options, Session
 
     security = security_of(invocation)
+    printing: dict[str, Any] = {"shows_stored_text": "types" not in table_options}
     if registry := find_target(invocation).registry:
         table_options["value_serializer"] = json_view(registry)
     with (
@@ -123,11 +124,7 @@ def _query(
             tls=security.tls,
             credentials=security.credentials,
         ) as client,
-        Session(
-            client,
-            topics,
-            Options(folder, memory_bytes, table_options, shows_stored_text="types" not in table_options),
-        ) as session,
+        Session(client, topics, Options(folder, memory_bytes, table_options, **printing)) as session,
     ):
         results = session.run(query, as_json=invocation.output in ("json", "yaml"))
         pieces = chain.from_iterable(_formatted(each, invocation.output, max_rows) for each in results)

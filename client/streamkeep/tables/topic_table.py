@@ -97,7 +97,7 @@ class TopicTable:
     ) -> None:
         check_on_error(on_error)
         new_sample = partial(Sample, columns, Formats(types, key_serializer, value_serializer))
-        new_sample()
+        new_sample()  # This checks the declarations before anything is fetched.
         since_ms, until_ms = _time_range(since, until)
         self._connect = partial(_connected, bootstrap, request_timeout_ms, tls, credentials, client_id)
         self._topic, self._on_error, self._on_notice = topic, on_error, on_notice
@@ -107,13 +107,8 @@ class TopicTable:
         self._held: HeldRecords | None = None
         self._unread_held = 0
         self._unreported: set[Decoder] = set()
-        with self._connect() as client, Admin(client, request_timeout_ms=request_timeout_ms) as admin:
-            info = admin.describe_topic(topic)
-            self._topic_id = info.topic_id
-            is_compacted = any(it.name == "cleanup_policy" and "compact" in it.value for it in info.settings)
-            self._is_latest = is_compacted if latest is None else latest
-            self._may_lose_values = is_compacted and until is None
-            chosen = _chosen(topic, len(info.partitions), partitions)
+        with self._connect() as client:
+            chosen = self._describe(client, request_timeout_ms, partitions, latest=latest, until=until)
             self._ranges, self._withheld = _committed_ranges(client, chosen, since_ms, until_ms)
             short = None if self._is_latest else self._short_ranges(client, expected_filter, since_ms)
             self._columns = self._sample(client, new_sample, short).columns()
@@ -170,6 +165,24 @@ class TopicTable:
         is_latest = self._is_latest if latest is None else latest
         scan = partial(self._scan, reads_on=is_latest and self._may_lose_values)
         _create_view(connection, name, self.schema, scan, is_latest=is_latest)
+
+    def _describe(
+        self,
+        client: Client,
+        timeout_ms: int,
+        partitions: Iterable[int] | None,
+        *,
+        latest: bool | None,
+        until: object,
+    ) -> list[TopicPartition]:
+        """Note the topic's identity and whether it is compacted, and return the partitions to read."""
+        with Admin(client, request_timeout_ms=timeout_ms) as admin:
+            info = admin.describe_topic(self._topic)
+        self._topic_id = info.topic_id
+        is_compacted = any(it.name == "cleanup_policy" and "compact" in it.value for it in info.settings)
+        self._is_latest = is_compacted if latest is None else latest
+        self._may_lose_values = is_compacted and until is None
+        return _chosen(self._topic, len(info.partitions), partitions)
 
     def _short_ranges(
         self, client: Client, expected: Expression | None, since_ms: int | None
