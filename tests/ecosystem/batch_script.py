@@ -79,10 +79,10 @@ def contents(found):
     return [(each.kind, offset) for each in found for offset in each.offsets]
 
 
-def roll(client, topic, data):
-    """Write a batch that begins a new segment, so that the earlier ones can be compacted."""
-    time.sleep(0.3)
-    client.produce(topic, data)
+def roll(client, topic, key):
+    """Write a tombstone that begins a new segment, so that the earlier ones can be compacted."""
+    time.sleep(0.3)  # Segments roll by the records' timestamps, so the batch is built afterwards.
+    client.produce(topic, keyed(key, value=None))
 
 
 def compacted_batches(client):
@@ -90,7 +90,7 @@ def compacted_batches(client):
     client.create("cleaned", configs=COMPACT_AT_ONCE)
     for keys in ("ax", "x", "xb", "cx", "x"):
         client.produce("cleaned", keyed(*(key.encode() for key in keys)))
-    roll(client, "cleaned", keyed(b"z", value=None))
+    roll(client, "cleaned", b"z")
     found = eventually(lambda: all_batches(client, "cleaned"), lambda now: len(contents(now)) == 5)
     yield "records", contents(found)
     yield "merges batches", any(len(each.offsets) > 1 for each in found)
@@ -107,7 +107,7 @@ def last_tombstone(client):
     client.create("deleted", configs=COMPACT_AT_ONCE)
     client.produce("deleted", keyed(b"a", b"b"))
     client.produce("deleted", keyed(b"a", value=None))
-    roll(client, "deleted", keyed(b"c", value=None))
+    roll(client, "deleted", b"c")
     found = eventually(lambda: contents(all_batches(client, "deleted")), lambda now: ("plain", 2) not in now)
     # Kafka may keep the earlier tombstone for longer, so only the ends are compared.
     yield "stays after compaction", found[0], found[-1], client.offset("deleted", LATEST)[1]
