@@ -220,9 +220,7 @@ class RecordDeletion(PendingDeletion):
         if self._leadership is not None:
             self._leadership.forget_deletion(self)
         if not self.settled.done():
-            message = (
-                f"the leader of {self._name} moved the log start, but not every in-sync replica has stored it"
-            )
+            message = f"the leader of {self._name} moved the log start, but not every replica has stored it"
             self.done(TimedOutError(message))
 
 

@@ -666,7 +666,7 @@ class Admin:
 
         A partition succeeds once every in-sync replica has the new log start offset on disk, so the deletion
         survives a crash and a change of leader. TimedOutError means that the leader has moved its log start,
-        but not every in-sync replica has stored it yet.
+        but a replica that could lead next has not stored it yet, as when fewer than min ISR are in sync.
         """
         named = {topic_partition_of(each): offset_of(offset) for each, offset in before_offsets.items()}
         outcomes: dict[TopicPartition, DeletedRecords | StreamkeepError] = dict.fromkeys(

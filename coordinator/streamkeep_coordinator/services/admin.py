@@ -243,9 +243,10 @@ class AdminService:
     async def describe_cluster(
         self, _request: DescribeClusterRequest, _info: CallInfo
     ) -> DescribeClusterResponse:
-        image, stale = await self._reads.fresh_or_stale()
+        _, stale = await self._reads.fresh_or_stale()
         # After a restart, or a restore, the log tells only which brokers were live when it was written.
         unheard = await self._active_tasks.unheard_brokers()
+        image = self._controller.image  # it may have changed during the wait
         brokers = broker_infos(image)
         for broker in brokers:
             broker.fenced |= broker.broker_id in unheard

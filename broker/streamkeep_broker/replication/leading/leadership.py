@@ -370,12 +370,14 @@ class Leadership:
     def _release_deletions(self) -> None:
         """Complete the DeleteRecords requests whose new log start offset every in-sync replica has stored.
 
-        Replicas that have been proposed for the ISR must have stored it too, because they might lead next.
+        Replicas that are proposed for the ISR or eligible (ELR) must have stored it too, because they might
+        lead next.
         """
         starts = self._followers.log_starts()
         starts[self._image.leader] = self._log.stored_start_offset
+        successors = (*self._isr.additions, *self._image.elr)
         least = least_acknowledged_end(
-            starts, committed=self._isr.committed, additions=self._isr.additions, required=0
+            starts, committed=self._isr.committed, additions=successors, required=0
         )
         if least is not None:
             self._deletions.release(least)

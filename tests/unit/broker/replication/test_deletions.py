@@ -69,6 +69,15 @@ def test_a_leader_alone_waits_for_nobody() -> None:
     assert delete(world, 2).told == [None]
 
 
+def test_a_replica_that_is_eligible_to_lead_is_waited_for() -> None:
+    world, two, _ = filled()
+    world.apply(image(isr=(1,), partition_epoch=2)._replace(elr=(2,)))
+    deletion = delete(world, 2)
+    assert deletion.told == []
+    world.leadership.acknowledge(two, 2, 2, 2)
+    assert deletion.told == [None]
+
+
 def test_the_leader_must_have_the_log_start_on_disk(monkeypatch) -> None:
     monkeypatch.setattr(HandLogs, "stores_starts", False)
     world, _, _ = filled(isr=(1, 2, 3))
