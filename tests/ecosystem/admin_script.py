@@ -1,5 +1,7 @@
 """The differential trial's scenarios about replicas, elections, the quorum, users and quotas."""
 
+from functools import partial
+
 from tests.ecosystem.script import (
     CREATE_PARTITIONS,
     OFFSET_COMMIT,
@@ -121,26 +123,29 @@ def scram_users(client):
     yield "short salt", alter([credential("bob", salt=b"salt")])
 
 
+def alter_quotas(client, entity, validate_only=False, **limits):
+    listed = [{"entity_type": kind, "entity_name": name} for kind, name in entity.items()]
+    ops = [{"key": key, "value": float(it or 0), "remove": it is None} for key, it in limits.items()]
+    response = client.call(
+        ALTER_QUOTAS, entries=[{"entity": listed, "ops": ops}], validate_only=validate_only
+    )
+    return code(response.entries[0])
+
+
+def describe_quotas(client, *components, strict=False):
+    listed = [{"entity_type": kind, "match_type": how, "match": name} for kind, how, name in components]
+    response = client.call(DESCRIBE_QUOTAS, components=listed, strict=strict)
+    return code(response), sorted(
+        (
+            sorted(f"{it.entity_type}={it.entity_name}" for it in each.entity),
+            sorted((it.key, it.value) for it in each.values),
+        )
+        for each in response.entries or ()
+    )
+
+
 def client_quotas(client):
-    def alter(entity, validate_only=False, **limits):
-        listed = [{"entity_type": kind, "entity_name": name} for kind, name in entity.items()]
-        ops = [{"key": key, "value": float(it or 0), "remove": it is None} for key, it in limits.items()]
-        response = client.call(
-            ALTER_QUOTAS, entries=[{"entity": listed, "ops": ops}], validate_only=validate_only
-        )
-        return code(response.entries[0])
-
-    def described(*components, strict=False):
-        listed = [{"entity_type": kind, "match_type": how, "match": name} for kind, how, name in components]
-        response = client.call(DESCRIBE_QUOTAS, components=listed, strict=strict)
-        return code(response), sorted(
-            (
-                sorted(f"{it.entity_type}={it.entity_name}" for it in each.entity),
-                sorted((it.key, it.value) for it in each.values),
-            )
-            for each in response.entries or ()
-        )
-
+    alter, described = partial(alter_quotas, client), partial(describe_quotas, client)
     yield "validate only", alter({"user": "dry"}, validate_only=True, producer_byte_rate=1)
     for entity in (
         {"user": "alice"},

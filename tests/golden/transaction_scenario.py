@@ -161,7 +161,7 @@ class TransactionScenario(group_scenario.Scenario):
                 await asyncio.sleep(0.01)
             self._say(f"{'commit' if commit else 'abort'} marker {marker.marker_epoch} to {self._name(each)}")
             if each == GROUP:
-                self._change_group(pending_offsets.resolve, marker)
+                self._change_group(partial(pending_offsets.resolve, image=self.world.image), marker)
             del missing[each]
 
     async def _abort_for_group(self, transactional_id, incarnation_id):
