@@ -501,6 +501,7 @@ SHAPES: Mapping[str, Shape] = {
     "cluster health": {
         "healthy": "flag",
         "problems": [{"kind": "text", "name": "text", "problem": "text"}],
+        "notices": [{"kind": "text", "name": "text", "problem": "text"}],
     },
     "cluster features": {
         "level": "number",

@@ -216,7 +216,7 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
 
     It also reports what stays until somebody acts: stuck groups, failed connectors, mirror links that do not
     copy, dead letters, topics that a transaction has blocked for 10 s, and rack violations. --wait lists
-    these, but neither waits nor fails for them. An uneven cluster is listed, and counts as healthy.
+    these, but neither waits nor fails for them. An uneven cluster is healthy, with a notice.
 
     \b
     streamctl cluster health || send-alert
@@ -272,12 +272,14 @@ def _until_healthy(invocation: Invocation) -> list[Problem]:
 
 
 def _show_health(invocation: Invocation, found: list[Problem]) -> None:
-    from streamctl.reports.problems import health_fields, problems_table
+    from streamctl.reports.problems import faults, health_fields, notices, problems_table
 
-    if found or invocation.is_data:
+    if faults(found) or invocation.is_data:
         emit(invocation, health_fields(found), problems_table(found))
     else:
         click.echo("healthy")
+        for each in notices(found):
+            note(f"The {each.name} are {each.problem}.")
 
 
 def _fail_if_unhealthy(found: list[Problem]) -> None:

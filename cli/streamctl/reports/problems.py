@@ -27,13 +27,22 @@ def faults(found: Sequence[Problem]) -> list[Problem]:
     return [each for each in found if each.kind != "balance"]
 
 
+def notices(found: Sequence[Problem]) -> list[Problem]:
+    """Return what is worth knowing, but leaves a cluster healthy: that it is uneven."""
+    return [each for each in found if each.kind == "balance"]
+
+
 def passing(found: Sequence[Problem]) -> list[Problem]:
     """Return the problems that may end by themselves, as they do after a restart."""
     return [each for each in found if not isinstance(each, Lasting)]
 
 
 def health_fields(found: Sequence[Problem]) -> dict[str, object]:
-    return {"healthy": not faults(found), "problems": [asdict(each) for each in found]}
+    return {
+        "healthy": not faults(found),
+        "problems": [asdict(each) for each in faults(found)],
+        "notices": [asdict(each) for each in notices(found)],
+    }
 
 
 def problems_table(found: Sequence[Problem]) -> Table:

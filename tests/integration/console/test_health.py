@@ -75,6 +75,15 @@ def test_a_check_that_fails_is_a_problem(cluster, monkeypatch, failure):
     assert exit_code == 10 and problems["queue", "*"].startswith("cannot be checked")
 
 
+def test_an_uneven_cluster_is_healthy_in_every_form_that_scripts_read(cluster, monkeypatch):
+    monkeypatch.setattr("streamctl.reports.health.imbalances", lambda *_: [("balance", "replicas", "uneven")])
+    for options in ((), ("--wait",)):
+        result = streamctl(cluster, "cluster", "health", *options)
+        assert (result.exit_code, result.stdout) == (0, "healthy\n") and "uneven" in result.stderr
+    found = json.loads(streamctl(cluster, "cluster", "health", "-o", "json").stdout)
+    assert (found["healthy"], found["problems"], found["notices"][0]["kind"]) == (True, [], "balance")
+
+
 def test_a_group_that_has_never_committed_is_behind_by_its_oldest_record(cluster):
     cluster.create_topic("old", partitions=1)
     with blocking.Producer(cluster.bootstrap) as producer:
