@@ -185,7 +185,7 @@ class Run:
         self.now_ms += self.rng.randint(1, 200)
 
     def compact(self, *, is_failing_over=False):
-        """Remove some records that nobody holds from one frame. With key order, only just before a failover."""
+        """Remove some unleased records from one frame. With key order, only just before a failover."""
         partition = self.rng.choice(PARTITIONS)
         if (self.is_ordered and not is_failing_over) or not self.log.frames[partition]:
             return

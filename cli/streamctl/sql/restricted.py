@@ -94,8 +94,8 @@ async def run_query(
         raise CommandError(f"the query has more than {MAX_QUERY_CHARACTERS:,} characters", ExitCode.USAGE)
     with tempfile.TemporaryDirectory(prefix="streamctl-sql-") as folder:
         limits = max_rows, memory_bytes
-        reading = on_error, dict(registry or {}), dict(columns or {})
-        request = Request(sql, bootstrap, dict(security), folder, *limits, *reading)
+        reading = dict(registry or {}), dict(columns or {})
+        request = Request(sql, bootstrap, dict(security), folder, *limits, on_error, *reading)
         return await _run_child(request, timeout_s, on_progress)
 
 

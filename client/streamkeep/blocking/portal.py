@@ -182,7 +182,7 @@ class Portal:
 
 
 def _serve(loop: asyncio.AbstractEventLoop) -> None:
-    """Run the loop until it is stopped. An application's task that exits must not end every blocking client."""
+    """Run the loop until it is stopped. A task that exits must not end every blocking client."""
     while True:
         with suppress(SystemExit, KeyboardInterrupt):  # The task keeps the exception for whoever awaits it.
             loop.run_forever()

@@ -20,7 +20,7 @@ class JobInterceptor:
     """
 
     def around(self, job: BaseJob[Any, Any], queue: str) -> AbstractContextManager[object]:  # noqa: ARG002
-        """Return a context manager that is entered before the handler starts, and exited with its exception."""
+        """Return a context manager to enter before the handler starts, and to exit with its exception."""
         return nullcontext()
 
 

@@ -1,4 +1,4 @@
-"""Waits for the work that a queue's handler has returned, so that no job is acknowledged before it is done."""
+"""Waits for the work that a handler has returned, so that no job is acknowledged before it is done."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ class Grant(NamedTuple):
 
 
 class Turn:
-    """One pass in which a queue leases records to its members: the leases so far, and the work it has left."""
+    """One pass in which a queue leases records to its members: the leases so far, and the work left."""
 
     def __init__(self, limits: Limits, now_ms: int) -> None:
         self.now_ms = now_ms

@@ -52,7 +52,8 @@ class ElectionHandlers(Handlers):
     async def _elect(
         self, keys: Sequence[NamedPartition], request: wire.ElectLeadersRequest, call: Call
     ) -> dict[NamedPartition, Failure]:
-        forwarder, kind, results = Forwarder(self.broker), _KINDS[request.election_type], {}
+        forwarder, kind = Forwarder(self.broker), _KINDS[request.election_type]
+        results: dict[NamedPartition, Failure] = {}
         for start in range(0, len(keys), TOPICS_PER_CALL):
             some = native.ElectLeadersRequest(kind=kind)
             for topic, number in keys[start : start + TOPICS_PER_CALL]:

@@ -82,7 +82,8 @@ class ReassignmentHandlers(Handlers):
 
     async def _forward(self, targets: _Targets, call: Call, timeout_ms: int) -> dict[NamedPartition, Failure]:
         """Forward changes that are either all cancellations or all moves, and return those that failed."""
-        keys, failures = list(targets), {}
+        keys = list(targets)
+        failures: dict[NamedPartition, Failure] = {}
         for start in range(0, len(keys), MAX_MOVES_PER_REQUEST):
             request = ReassignPartitionsRequest()
             for topic, number in keys[start : start + MAX_MOVES_PER_REQUEST]:

@@ -66,7 +66,7 @@ class _Stored:
 
 
 class ChildJob(JobCopy[Any, Any]):
-    """A `Job` in a child process. The methods that settle it return once the worker has stored the outcome."""
+    """A `Job` in a child process. The methods that settle it return once the outcome is stored."""
 
     def __init__(self, raw: RawJob, program: Program, parent: _Parent) -> None:
         key = None if raw.key is None else program.key_serializer.decode(raw.key)
