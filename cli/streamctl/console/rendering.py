@@ -9,8 +9,8 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
 from streamctl.console.charts import SPANS_S
+from streamctl.console.codecs import TITLES
 from streamctl.console.listing import MISSING, group_url, rate_text, state, topic_url, url
-from streamctl.console.records.codecs import TITLES
 from streamctl.escaping import escape_text
 from streamctl.text import seconds_text, size_text
 

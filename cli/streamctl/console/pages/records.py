@@ -11,9 +11,9 @@ from dataclasses import replace
 import msgspec
 from starlette.responses import HTMLResponse, Response
 
+from streamctl.console.codecs import AUTO, TITLES
 from streamctl.console.listing import topic_url
 from streamctl.console.records import exports, scanning, search
-from streamctl.console.records.codecs import AUTO, TITLES
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.encoding import encoded
 from streamctl.console.records.histogram import records_over_time

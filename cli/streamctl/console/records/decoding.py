@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from streamctl.console.records.codecs import AUTO, TITLES, shown
+from streamctl.console.codecs import AUTO, TITLES, shown
 from streamctl.contexts.schema_registry import json_views
 from streamctl.text import counted
 from streamkeep.serializers import SchemaRegistryError

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from streamctl.cluster import Cluster
-from streamctl.console.records.codecs import AUTO, parsed
+from streamctl.console.codecs import AUTO, parsed
 from streamctl.console.records.scanning import newest_records
 from streamctl.contexts.schema_registry import json_writer
 from streamctl.errors import CommandError, ExitCode

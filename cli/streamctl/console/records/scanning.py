@@ -14,8 +14,8 @@ from itertools import islice
 from msgspec import Struct
 
 from streamctl.cluster import Cluster
+from streamctl.console.codecs import AUTO
 from streamctl.console.records import exports
-from streamctl.console.records.codecs import AUTO
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.field_filter import FieldCondition
 from streamctl.console.records.text import pattern_of, preview

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from streamctl.console.records.codecs import parsed, shown
+from streamctl.console.codecs import parsed, shown
 from streamctl.console.records.field_filter import FieldCondition
 from streamctl.console.records.text import formatted, pattern_of, preview
 from streamctl.escaping import escape_text
