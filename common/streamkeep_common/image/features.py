@@ -74,7 +74,7 @@ FEATURE_LEVELS = {
     QUEUES_FEATURE_LEVEL: "work queues",
     KAFKA_TRANSACTIONS_FEATURE_LEVEL: "transactions of Kafka clients",
     MIRROR_FEATURE_LEVEL: "mirroring between clusters",
-    RECOVERY_FEATURE_LEVEL: "safer recoveries and switchovers; accounting of every job",
+    RECOVERY_FEATURE_LEVEL: "safer recoveries and switchovers; job accounting; more of Kafka's admin APIs",
 }
 """A description of what each supported level adds, for display."""
 
