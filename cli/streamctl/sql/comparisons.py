@@ -70,14 +70,14 @@ class TextUses:
         """Yield the expressions whose values a node of the syntax tree orders or compares."""
         kind = str(node.get("type"))
         if kind.startswith("COMPARE_") and not (self._is_code and _EQUALITY.fullmatch(kind)):
-            operands = _operands(node)
+            operands = operands_of(node)
             # DuckDB converts the text if the other side is a number or a time.
             if not any(map(_is_typed, operands)):
                 yield from operands
         if node.get("class") == "SUBQUERY" and node.get("child"):
             yield from (node, node["child"])
         if _ORDERING_FUNCTION.fullmatch(name := node.get("function_name", "").lower()):
-            yield from _operands(node)[1 if _BY_SECOND_ARGUMENT.fullmatch(name) else 0 :]
+            yield from operands_of(node)[1 if _BY_SECOND_ARGUMENT.fullmatch(name) else 0 :]
         for order in (*node.get("orders", ()), *node.get("arg_orders", ())):
             if order["expression"]["class"] != "STAR" or order["expression"].get("expr"):
                 yield order["expression"]
@@ -103,7 +103,7 @@ class TextUses:
         if kind == "CASE":
             results = [each["then_expr"] for each in expression["case_checks"]]
             return any(map(self._has_text, [*results, expression["else_expr"]]))
-        operands = _operands(expression)
+        operands = operands_of(expression)
         if name in _EXTRACTS or expression.get("type") in ("ARRAY_EXTRACT", "STRUCT_EXTRACT"):
             member = str((operands[-1].get("literal") or {}).get("text", "")).rpartition(".")[2]
             return member.lower() in self._names or (name != "->>" and self._has_text(operands[0]))
@@ -131,7 +131,7 @@ def _query_of(sql: str) -> str:
     return data[start or 0 :].decode()
 
 
-def _operands(node: Node) -> list[Node]:
+def operands_of(node: Node) -> list[Node]:
     named = [node.get(each) for each in ("left", "right", "input", "lower", "upper", "child")]
     arguments = [each["expression"] for each in node.get("arguments", ())]
     return [*filter(None, named), *node.get("children", ()), *arguments]
@@ -148,7 +148,7 @@ def _is_typed(expression: Node) -> bool:
 
 def _outputs(query: Node) -> list[Any]:
     """Return the select list of a query, or those of all its branches."""
-    return query.get("select_list") or [each for branch in _operands(query) for each in _outputs(branch)]
+    return query.get("select_list") or [each for branch in operands_of(query) for each in _outputs(branch)]
 
 
 def _output_name(expression: Node) -> str:

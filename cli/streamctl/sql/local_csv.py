@@ -30,6 +30,8 @@ from streamkeep.datatypes.values import excerpt
 _CSV_NAME = re.compile(r".+\.[ct]sv(\.gz)?", re.IGNORECASE)
 _ADVICE = re.compile(r"; (set|correct|remove|check|close|write) .*", re.DOTALL)
 """Matches the end of the reader's messages, which names settings that only the files source has."""
+_FILE_NAME = re.compile(r"(?<![\w/'-])filename(?![\w/.-])", re.IGNORECASE)
+"""Matches the hidden column in which DuckDB has the path of each row's file."""
 _decode_row = msgspec.json.Decoder(dict[str, object], float_hook=str).decode
 
 
@@ -56,11 +58,12 @@ class LocalCsv:
         self._cancel = cancel
         self._warn = warn
 
-    def converted(self, name: str) -> str:
+    def converted(self, name: str, statement: str) -> str:
         """Return the path of a file with the rows of the CSV files that `name` matches.
 
         The file has the same stem, which DuckDB uses as the table's alias. If the files cannot be read
-        without guessing, this warns and returns `name`, which leaves them to DuckDB's reader.
+        without guessing, or `statement` asks for their names, this warns and returns `name`, which leaves
+        them to DuckDB's reader.
         """
         Path(self._folder).mkdir(exist_ok=True)
         folder, selects, notes = Path(tempfile.mkdtemp(dir=self._folder)), [], list[str]()
@@ -73,9 +76,15 @@ class LocalCsv:
                     "check the result, or state the format with read_csv(...)."
                 )
                 return name
+        rows = " union all by name ".join(selects)
+        if _FILE_NAME.search(statement) and "filename" not in map(
+            str.lower, self._database.sql(rows).columns
+        ):
+            self._warn(f"DuckDB's reader has guessed the format of {name}, because only it has `filename`.")
+            return name
         stem = "data" if glob.has_magic(name) else Path(name).name.lstrip(".").partition(".")[0]
         target = str(folder / f"{stem}.parquet")
-        self._database.execute(f"copy ({' union all by name '.join(selects)}) to {_literal(target)}")
+        self._database.execute(f"copy ({rows}) to {_literal(target)}")
         for each in folder.glob("*.csv"):
             each.unlink()
         for note in notes:

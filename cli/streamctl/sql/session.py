@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import astuple, dataclass, field, replace
+from functools import partial
 from itertools import islice
 from typing import Any, Self
 
@@ -44,7 +45,7 @@ It is last in the search path, so that the user's own tables take precedence.
 """
 _TYPE_ERROR = re.compile(
     r"(?s)(Binder|Conversion) Error(?!: Referenced column).*?"
-    r"(?i:date|time|interval|uuid|int128|decimal|blob|struct|map|\[\])"
+    r"(?i:date|time|interval|uuid|int128|decimal|blob|struct|map|slice|\[\])"
 )
 """Matches DuckDB's errors that a column's type may have caused where text would not have."""
 _SYSTEM_VIEW_PREFIXES = ("duckdb_", "pg_", "pragma_", "sqlite_")
@@ -226,7 +227,8 @@ class Session:
         self._drop_narrow_view()
         if not self._options.is_restricted:
             _extend_search_path(self._database)
-            sql = with_tables_renamed(self._database, sql, self._is_csv_file, self._csv.converted)
+            convert = partial(self._csv.converted, statement=sql)
+            sql = with_tables_renamed(self._database, sql, self._is_csv_file, convert)
         if _SHOW_TABLES.fullmatch(sql):
             return self._database.sql("select unnest(?::varchar[]) as name", params=[list(self._topics)])
         for topic in self._opened:

@@ -41,6 +41,10 @@ _LONGEST_SPECIAL_TEXT = 1_000
 
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _NUMBER = re.compile(r"\s*[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d{1,4})?\s*", re.ASCII)
+_OTHER_NUMBER = re.compile(
+    r"[-+]?([$€£¥] ?)?-?(\d{1,3}([,.' \xa0\u202f]\d{3})+|\d+)([,.]\d+)?([ \xa0]?[$€£¥%])?", re.ASCII
+)
+"""Matches a number with thousands marks, a decimal comma, a currency sign or a percent sign."""
 _MONTH = r"(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*\.?"
 _OTHER_TIME = re.compile(
     r"(\d{4}[-/.]\d\d?[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.]\d{4}|\d\d?[-/]\d\d?[-/]\d\d"
@@ -56,7 +60,8 @@ _QUOTED = {"quoted integer", "quoted number"}
 _DATES = {"date", "infinite time"}
 _LOCAL = _DATES | {"local_timestamp"}
 _TIMES = _LOCAL | {"timestamp", "time"}
-_STRINGS = _TIMES | _QUOTED | {"text", "uuid", "duration", "non-finite", "other time", "placeholder"}
+_LOOKALIKES = {"other time", "other number"}
+_STRINGS = _TIMES | _QUOTED | _LOOKALIKES | {"text", "uuid", "duration", "non-finite", "placeholder"}
 _HOLDS = {
     "text": _STRINGS,
     "binary": _STRINGS | {"bytes"},
@@ -159,6 +164,8 @@ class Shape:
             is_exact = digits <= MAX_DECIMAL_DIGITS and "non-finite" not in kinds
             fitting = self._widest_decimal() if is_exact else ColumnType("double")
             return "integers" if is_whole else "numbers", fitting
+        if "other number" in kinds and kinds <= _NUMBERS | _QUOTED | {"other number"}:
+            return "numbers", None
         if kinds - {"infinite time"} and kinds <= _TIMES | {"other time"}:
             return "times", self._time_type(kinds)
         return None
@@ -210,8 +217,8 @@ class Shape:
             return "non-finite" if text in NON_FINITE else "infinite time"
         if kind := self._time_kind(text):
             return kind
-        if _OTHER_TIME.fullmatch(text):
-            return "other time"
+        if (is_time := _OTHER_TIME.fullmatch(text)) or _OTHER_NUMBER.fullmatch(text):
+            return "other time" if is_time else "other number"
         if text.strip().lower() in _PLACEHOLDERS:
             return "placeholder"
         return "uuid" if _UUID.fullmatch(text) else "duration" if interval_of(text) else "text"

@@ -56,7 +56,9 @@ def lookalikes(field: str, shape: Shape, column_type: ColumnType) -> Iterator[Lo
         holds, fitting = found
         subject = excerpt(field) if name == field else f"{excerpt(name)} in {excerpt(field)}"
         problem = f"{subject} holds {holds} but is text, so it is compared letter by letter"
-        if fitting is None:
+        if fitting is None and holds == "numbers":
+            notice = Notice(f"{problem}; make it a number first, as with replace and a cast in SQL")
+        elif fitting is None:
             notice = Notice(f"{problem}; make it a timestamp first, as with strptime in SQL")
         elif part is shape:
             notice = Notice(problem, {field: str(fitting)}, needs_nulls=shape.has_placeholders)

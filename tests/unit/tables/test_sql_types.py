@@ -117,6 +117,60 @@ def test_a_field_that_is_only_shown_is_printed_as_it_is_stored(session_of):
     assert run("describe TOPIC")[0][1] == "TIMESTAMP WITH TIME ZONE"
 
 
+def test_a_query_that_takes_fields_for_text_has_the_answer_of_the_basic_types(session_of):
+    values = [b'{"n": 1, "t": "2024-03-25T10:00:00+02:00", "s": {"at": "2024-03-25T10:00:00Z"}, "l": ["a"]}']
+    values.append(b'{"n": 2, "s": {"x": 1.5}}')
+    (_, run), (_, basic) = session_of(values), session_of(values, types="basic")
+    for sql in (
+        "select t::varchar, cast(l as text), s::json from TOPIC",
+        """select count(*) from TOPIC where s::varchar like '%"x":1%'""",
+        "select s->>'at', s->'at', json_keys(s), json_exists(s, '$.x') from TOPIC",
+        "select t || '!', concat(l, '!') from TOPIC",
+        "select t[1:10] from TOPIC",
+        "select j.key from TOPIC o, json_each(o.s) j order by j.key",
+        "select string_agg(t, ',') from TOPIC",
+        "select s->>'at', count(*) from TOPIC where n = 1 group by all",
+        "select t, l from (from TOPIC) where n = 1",
+        "with a as (select n, s as r from TOPIC), b as (from a) select r from b order by n",
+    ):
+        assert run(sql) == basic(sql), sql
+
+
+@pytest.mark.parametrize("source", ["TOPIC", "(select t, s from TOPIC)"])
+def test_an_export_to_csv_has_the_stored_text(session_of, tmp_path, source):
+    _, run = session_of([b'{"t": "2024-03-25T10:00:00+02:00", "s": {"x": 1}}'])
+    path = tmp_path / "out.csv"
+    ((text,),) = run(f"copy {source} to '{path}' (header false); select content from read_text('{path}')")
+    assert text.startswith('2024-03-25T10:00:00+02:00,"{""x"":1}"')
+
+
+@pytest.mark.parametrize("number", ["1,200.50", "1.200,50", "9,90", "$9.90", "9,90 €", "12%"])
+def test_ordering_formatted_numbers_gives_a_warning(session_of, number):
+    session, run = session_of([json.dumps({"p": each}).encode() for each in (number, "900")])
+    run("select max(p) from TOPIC")
+    assert "'p' holds numbers but is text" in session.warnings()[0]
+
+
+def test_a_csv_file_has_its_own_name(session_of, tmp_path):
+    _, run = session_of([b"{}"])
+    (tmp_path / "a.csv").write_text("name,n\nx,1\n")
+    (tmp_path / "b.csv").write_text("filename;n\nx;1,5\n")
+    assert run(f"select filename from '{tmp_path}/a*.csv'") == [(str(tmp_path / "a.csv"),)]
+    assert run(f"select filename, n from '{tmp_path}/b.csv'") == [("x", "1.5")]
+
+
+def test_a_time_is_compared_as_a_time_under_every_name(session_of):
+    _, run = session_of([b'{"t": "2024-03-25T10:00:00+02:00"}'])
+    for table in (
+        "(select t as u from TOPIC)",
+        "(select a as u from (select t as a from TOPIC))",
+        "(with w(u) as (select t from TOPIC) from w)",
+        "(with w as (select t as u from TOPIC) select distinct u from w)",
+        "(select t from TOPIC) as w(u)",
+    ):
+        assert run(f"select count(*) from {table} where u < '2024-03-25 09:00'") == [("1",)], table
+
+
 def test_a_value_that_the_inferred_time_does_not_hold_makes_the_column_text_with_a_warning(session_of):
     session, run = session_of(
         [b'{"d": "soon"}' if n == 550 else b'{"d": "2024-03-25"}' for n in range(1_100)]
