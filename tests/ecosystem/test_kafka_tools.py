@@ -53,7 +53,9 @@ def test_replicas_are_reassigned_and_the_preferred_leader_is_elected(dev, kafka,
         plan = {"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": replicas}]}
         (tmp_path / "plan.json").write_text(json.dumps(plan))
         option = f"--reassignment-json-file {tmp_path / 'plan.json'}"
-        assert "Successfully started" in kafka("reassign-partitions", f"--execute {option}")
+        assert "Successfully started" in kafka(
+            "reassign-partitions", f"--execute --throttle 1000000 {option}"
+        )
         while "is completed" not in (verified := kafka("reassign-partitions", f"--verify {option}")):
             assert "still in progress" in verified
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS, check_ignored
+from streamkeep_broker.kafka.throttles import REPLICA_LISTS
 from streamkeep_broker.kafka.wire.configs import (
     ConfigOperation,
     ConfigSource,
@@ -41,7 +42,9 @@ class SettingChanges:
     @property
     def ignored(self) -> list[str]:
         """The names of the configs that are set, but have no effect."""
-        return [name for name in self.configs if name in IGNORED_CONFIGS]
+        return [
+            name for name in self.configs if name in IGNORED_CONFIGS and name not in REPLICA_LISTS.values()
+        ]
 
 
 def setting_changes(configs: Sequence[IncrementalConfig], topic: TopicImage | None) -> SettingChanges:
@@ -119,12 +122,15 @@ def describe_topic(
         for name, row in TOPIC_CONFIGS.items()
     ]
     return described + [
-        _topic_config(
-            name, row.type, explicit.get(name), _FIXED_CONFIGS.get(name), "Has no effect in Streamkeep."
-        )
+        _topic_config(name, row.type, explicit.get(name), _FIXED_CONFIGS.get(name), _effect(name))
         for name, row in IGNORED_CONFIGS.items()
         if name in explicit or name in _FIXED_CONFIGS
     ]
+
+
+def _effect(name: str) -> str:
+    is_used = name in REPLICA_LISTS.values()
+    return "The replicas whose reassignment is throttled." if is_used else "Has no effect in Streamkeep."
 
 
 def _topic_config(

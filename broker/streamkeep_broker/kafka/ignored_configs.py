@@ -1,6 +1,7 @@
 """Lists Kafka's topic configs that have no effect in Streamkeep, and validates them as Kafka does.
 
-They are stored and described, because provisioning tools set them and expect to read them back.
+They are stored and described, because provisioning tools set them and expect to read them back. Only the
+lists of throttled replicas are used, by `throttles`.
 """
 
 from __future__ import annotations
@@ -38,11 +39,13 @@ def _matching(kind: ConfigType, pattern: str, expected: str) -> IgnoredConfig:
 
 _BOOLEAN: Final = _matching(ConfigType.BOOLEAN, "(?i)true|false", "true or false")
 _REPLICAS: Final = _matching(
-    ConfigType.LIST, r"\*|([0-9]+:[0-9]+)?( *, *[0-9]+:[0-9]+)*,?", "* or a list of partition:broker"
+    ConfigType.LIST, r"\*|([0-9]+:[0-9]+ *)?(, *([0-9]+:[0-9]+ *)?)*", "* or a list of partition:broker"
 )
 
+THROTTLE_RATE: Final = _number(ConfigType.LONG, 0)
+
 IGNORED_CONFIGS: Final = {
-    "compression.gzip.level": _matching(ConfigType.INT, "-1|[1-9]", "1 to 9, or -1"),
+    "compression.gzip.level": _matching(ConfigType.INT, r"-1|\+?[1-9]", "1 to 9, or -1"),
     "compression.lz4.level": _number(ConfigType.INT, 1, 17),
     "compression.type": _matching(
         ConfigType.STRING,

@@ -1,8 +1,9 @@
-"""Handles Kafka's requests that describe and alter configs. Only topic configs can be altered."""
+"""Handles Kafka's requests that describe and alter configs. Of a broker's, only throttles can change."""
 
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -20,6 +21,7 @@ from streamkeep_broker.kafka.handlers.topics import (
 )
 from streamkeep_broker.kafka.ignored_configs import IGNORED_CONFIGS
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
+from streamkeep_broker.kafka.throttles import REPLICA_LISTS, broker_rates, rate_changes
 from streamkeep_broker.kafka.wire.configs import (
     ALTER_CONFIGS,
     DESCRIBE_CONFIGS,
@@ -71,11 +73,7 @@ _UNSUPPORTED: Final = Failure(ErrorCode.INVALID_REQUEST, "Only topics and broker
 _DUPLICATE: Final = Failure(ErrorCode.INVALID_REQUEST, "The resource is listed more than once.")
 _READ_ONLY: Final = Failure(
     ErrorCode.INVALID_REQUEST,
-    "Only the configs of topics can be changed. A broker reads its settings when it starts.",
-)
-_NO_THROTTLE: Final = Failure(
-    ErrorCode.INVALID_REQUEST,
-    "Brokers have no replication throttle. Set the topic config streamkeep.catch.up.rate.bytes instead.",
+    "Only topic configs and replication throttles can be changed. A broker reads its settings at start.",
 )
 
 
@@ -128,7 +126,12 @@ class ConfigHandlers(Handlers):
                 values += await self._topic_defaults(call)
             except StreamkeepError as failed:
                 return Failure.of(failed)
-        return [read_only_config(*each, ConfigSource.STATIC_BROKER) for each in values]
+        return [read_only_config(*each, ConfigSource.STATIC_BROKER) for each in values] + [
+            replace(
+                read_only_config(name, rate, ConfigType.LONG, ConfigSource.DYNAMIC_BROKER), read_only=False
+            )
+            for name, rate in broker_rates(self.broker.image(), settings.id).items()
+        ]
 
     async def _topic_defaults(self, call: Call) -> list[tuple[str, str | None, ConfigType]]:
         """Ask the coordinator for the default settings of new topics.
@@ -183,6 +186,10 @@ class ConfigHandlers(Handlers):
                 _DUPLICATE
                 if (each.resource_type, each.resource_name) in duplicates
                 else self._change(each, call, resets_others=resets_others)
+                if each.resource_type == ResourceType.TOPIC
+                else await self._alter_broker(
+                    each, call, validate_only=validate_only, resets_others=resets_others
+                )
                 for each in resources
             ],
             call.info,
@@ -196,12 +203,41 @@ class ConfigHandlers(Handlers):
                 response.error_code, response.error_message = result.code, result.message
         return AlterConfigsResponse(responses=responses)
 
+    async def _alter_broker(
+        self, resource: IncrementalResource, call: Call, *, validate_only: bool, resets_others: bool
+    ) -> Failure:
+        """Change a broker's replication throttles. It has no other dynamic config to set or to delete."""
+        if resource.resource_type != ResourceType.BROKER:
+            return _UNSUPPORTED
+        if error := call.check(ALTER, CLUSTER):
+            return Failure(error, "Authorization failed.")
+        names = {each.name for each in resource.configs if each.config_operation != ConfigOperation.DELETE}
+        if not re.fullmatch("[0-9]{1,9}", resource.resource_name) or names - REPLICA_LISTS.keys():
+            return _READ_ONLY if names else SUCCESS
+        if names and (failure := self._forwarder.check_level("a replication throttle")):
+            return failure
+        configs = [each for each in resource.configs if each.name in REPLICA_LISTS] + [
+            IncrementalConfig(name=name, value=None, config_operation=ConfigOperation.DELETE)
+            for name in REPLICA_LISTS
+            if resets_others and name not in names
+        ]
+        try:
+            image = await self._forwarder.current_image(call.info)
+            changes = rate_changes(image, int(resource.resource_name), configs)
+        except StreamkeepError as failed:
+            return Failure.of_cluster(failed)
+        results = await self._forwarder.change_topics(
+            methods.ALTER_TOPIC_SETTINGS,
+            lambda some: AlterTopicSettingsRequest(topics=some, validate_only=validate_only),
+            changes,
+            call.info,
+        )
+        return next((each for each in results if isinstance(each, Failure)), SUCCESS)
+
     def _change(
         self, resource: IncrementalResource, call: Call, *, resets_others: bool
     ) -> AlterTopicSettings | Failure:
         name = resource.resource_name
-        if resource.resource_type != ResourceType.TOPIC:
-            return _change_broker(resource, call)
         if failure := denial(call, ALTER, name) or impossible_topic(name):
             return failure
         if any(
@@ -225,22 +261,6 @@ class ConfigHandlers(Handlers):
             kafka_configs=changes.configs,
             unset_kafka_configs=changes.unset_configs,
         )
-
-
-def _change_broker(resource: IncrementalResource, call: Call) -> Failure:
-    """Return the result of a change to a broker's configs, of which only a deletion succeeds.
-
-    No dynamic config is ever set, so a deletion has nothing to do. Reassignment tools delete the throttles
-    when they finish.
-    """
-    if resource.resource_type != ResourceType.BROKER:
-        return _UNSUPPORTED
-    if error := call.check(ALTER, CLUSTER):
-        return Failure(error, "Authorization failed.")
-    names = [each.name for each in resource.configs if each.config_operation != ConfigOperation.DELETE]
-    if any(name.endswith("replication.throttled.rate") for name in names):
-        return _NO_THROTTLE
-    return _READ_ONLY if names else SUCCESS
 
 
 def _listener_values(broker: BrokerServices, listener: str) -> list[tuple[str, str | None, ConfigType]]:

@@ -20,6 +20,7 @@ class ConfigSource(IntEnum):
     """Kafka's codes for the source of a config's value."""
 
     TOPIC = 1
+    DYNAMIC_BROKER = 2
     STATIC_BROKER = 4
     DEFAULT = 5
 
