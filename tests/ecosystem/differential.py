@@ -26,7 +26,6 @@ DOCUMENTED = {
     "creating_topics: default partitions": ["NONE", ("NONE", 6, False)],
     "topic_configs: segment.bytes=100": ["NONE", ("100", 1)],
     "altering_configs: broker": ["INVALID_REQUEST"],
-    "topic_configs: cleanup.policy=": ["INVALID_CONFIG", None],
     "compacted_batches: merges batches": [True],
     "transactional_batches: read_committed": [
         [

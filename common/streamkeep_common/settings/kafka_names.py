@@ -12,8 +12,8 @@ from enum import IntEnum
 from typing import Final
 
 from streamkeep_common.errors import InvalidSettingError
-from streamkeep_common.settings.topic import TOPIC_SETTINGS
-from streamkeep_common.settings.types import Integer, Ratio
+from streamkeep_common.settings.topic import NO_CLEANUP, TOPIC_SETTINGS
+from streamkeep_common.settings.types import Integer, Ratio, Words
 
 MAX_LONG: Final = 2**63 - 1
 _UNBOUNDED: Final = 2**53
@@ -58,6 +58,8 @@ class TopicConfig:
                 text = str(self._number(text, kind))
             elif isinstance(kind, Ratio):
                 text = f"{_fraction(text):.6f}"
+            elif isinstance(kind, Words):
+                text = _policies(text, kind)
             return kind.format(kind.parse(text))
         except ValueError as error:
             raise InvalidSettingError(
@@ -68,6 +70,8 @@ class TopicConfig:
         """Convert a setting's value from Streamkeep's format to the Kafka config value."""
         if self.type is ConfigType.DOUBLE:
             return str(float(text))
+        if self.type is ConfigType.LIST and text == NO_CLEANUP:
+            return ""
         if text == str(_UNBOUNDED) or (self.max_is_unbounded and text == "-1"):
             return str(MAX_LONG)
         return next((word for word, ours in self.words.items() if ours == text), text)
@@ -88,6 +92,12 @@ class TopicConfig:
         if self.is_size and (number >= 0 or allows_minus_one):
             return kind.minimum if number >= 0 else -1
         raise ValueError(f"expected at least {kind.minimum}{', or -1' if allows_minus_one else ''}")
+
+
+def _policies(text: str, kind: Words) -> str:
+    if text and not {each.strip() for each in text.split(",")} <= set(kind.words):
+        raise ValueError(f"expected a list of {' and '.join(kind.words)}")
+    return text or NO_CLEANUP
 
 
 def _fraction(text: str) -> float:

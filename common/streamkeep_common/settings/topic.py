@@ -10,7 +10,7 @@ from streamkeep_common.limits import GIB, KIB, MAX_BATCH_BYTES, MAX_REPLICATION_
 from streamkeep_common.settings.table import SettingsTable
 from streamkeep_common.settings.types import Choice, Integer, Ratio, Words, duration, size
 
-COMPACT, DELETE = "compact", "delete"
+COMPACT, DELETE, NO_CLEANUP = "compact", "delete", "none"
 
 COMPACTION_SETTINGS = frozenset(
     {"min_cleanable_ratio", "min_compaction_lag_ms", "max_compaction_lag_ms", "delete_retention_ms"}
@@ -122,10 +122,11 @@ TOPIC_SETTINGS = SettingsTable(
         ),
         (
             "cleanup_policy",
-            Words((COMPACT, DELETE)),
+            Words((COMPACT, DELETE), empty=NO_CLEANUP),
             DELETE,
             "How old records are removed: `delete` deletes whole segments by age and size; `compact` keeps "
-            "the latest record of each key indefinitely and drops records without a key.",
+            "the latest record of each key indefinitely and drops records without a key; `none` keeps "
+            "every record.",
         ),
         (
             "min_cleanable_ratio",
@@ -177,7 +178,7 @@ class TopicSettings:
     timestamp_after_max_ms: int
     min_free_bytes: int
     index_interval_bytes: int
-    cleanup_policy: Literal["delete", "compact", "compact,delete"]
+    cleanup_policy: Literal["delete", "compact", "compact,delete", "none"]
     min_cleanable_ratio: float
     min_compaction_lag_ms: int
     max_compaction_lag_ms: int

@@ -106,17 +106,23 @@ class Choice:
 
 @dataclass(frozen=True, slots=True)
 class Words:
-    """A setting type whose value is one or more of a fixed set of words, in any order."""
+    """A setting type whose value is one or more of a fixed set of words, in any order.
+
+    If `empty` is set, that word stands for none of them.
+    """
 
     words: tuple[str, ...]
+    empty: str | None = None
 
     @property
     def description(self) -> str:
         each = " or ".join(f"`{word}`" for word in self.words)
-        return f"{each}, or `{','.join(self.words)}`"
+        return f"{each}, or `{','.join(self.words)}`" + (f", or `{self.empty}`" if self.empty else "")
 
     def parse(self, text: str) -> str:
         """Parse a list of words, and return it in the order in which this type defines them."""
+        if text.strip() == self.empty:
+            return text.strip()
         given = [part.strip() for part in text.split(",")]
         if not set(given) <= set(self.words):
             raise ValueError(f"expected {self.description}")

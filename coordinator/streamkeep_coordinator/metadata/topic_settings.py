@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from streamkeep_common.image import COMPACTION_FEATURE_LEVEL, ClusterImage, TopicImage
+from streamkeep_common.image import (
+    COMPACTION_FEATURE_LEVEL,
+    KAFKA_ADMIN_FEATURE_LEVEL,
+    ClusterImage,
+    TopicImage,
+)
 from streamkeep_common.settings import COMPACT, COMPACTION_SETTINGS, TOPIC_SETTINGS, Origin, described
+from streamkeep_common.settings.topic import NO_CLEANUP
 from streamkeep_coordinator.metadata.upgrade import check_level
 from streamkeep_proto.v1.coordinator_pb2 import TopicSetting
 from streamkeep_proto.v1.settings_pb2 import FROM_DEFAULT, FROM_TOPIC, DescribedSetting
@@ -33,12 +39,14 @@ def is_flushed(topic: TopicImage) -> bool:
 
 
 def check_settings_known(image: ClusterImage, settings: Mapping[str, str]) -> None:
-    """Raise UnsupportedFeatureError if compaction settings are used before the feature level allows them.
+    """Raise UnsupportedFeatureError if cleanup settings are used before the feature level allows them.
 
     An older broker would ignore those settings, and delete by age the records that should be kept.
     """
     if COMPACT in settings.get(CLEANUP_POLICY, ""):
         check_level(image, COMPACTION_FEATURE_LEVEL, f"{CLEANUP_POLICY}={settings[CLEANUP_POLICY]}")
+    if settings.get(CLEANUP_POLICY) == NO_CLEANUP:
+        check_level(image, KAFKA_ADMIN_FEATURE_LEVEL, f"{CLEANUP_POLICY}={NO_CLEANUP}")
     for name in sorted(COMPACTION_SETTINGS.intersection(settings)):
         check_level(image, COMPACTION_FEATURE_LEVEL, f"setting {name}")
 

@@ -6,6 +6,7 @@ from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.topics import CreatableReplicaAssignment, CreatableTopic
 from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL
 from streamkeep_common.image.records import to_records
+from tests.support.kafka.batches import fetch, kafka_batch, produce
 from tests.support.kafka.simulated import run_kafka_world
 from tests.unit.broker.kafka.test_administration import alter, create, overrides
 
@@ -42,3 +43,25 @@ def test_nothing_new_is_stored_until_the_upgrade(monkeypatch):
         "streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", KAFKA_ADMIN_FEATURE_LEVEL - 1
     )
     run_kafka_world(story)
+
+
+def test_an_empty_cleanup_policy_waits_for_the_upgrade_and_then_keeps_every_record(monkeypatch):
+    async def story(world):
+        client, keep = world.connect(), (ConfigOperation.SUBTRACT, "cleanup.policy", "delete")
+        await world.admin.create_topic("t", partitions=1, settings={"retention_ms": "1s", "segment_ms": "1s"})
+        assert await alter(client, "t", keep)
+        await world.admin.upgrade_features()
+        assert not await alter(client, "t", keep)
+        assert (await overrides(client, "t"))["cleanup.policy"] == ""
+        await produce(client, "t", kafka_batch([b"kept"]))
+        await world.sleep(15)
+        assert (await fetch(client, "t")).records
+
+        assert not await alter(client, "t", (ConfigOperation.APPEND, "cleanup.policy", "delete"))
+        await world.sleep(15)
+        assert (await fetch(client, "t")).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+    monkeypatch.setattr(
+        "streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", KAFKA_ADMIN_FEATURE_LEVEL - 1
+    )
+    run_kafka_world(story, broker_settings={"retention_check_ms": "1s"})
