@@ -248,6 +248,18 @@ def test_work_that_a_handler_returns_decides_its_job(stage):
     assert stage.letters() == failed | refused | {"coroutine": "RuntimeError"}
 
 
+def test_a_broken_pool_ends_the_run_also_from_within_a_group_of_errors(stage):
+    def handle(job):
+        raise ExceptionGroup(
+            "tasks", [OSError(), ExceptionGroup("more", [BrokenExecutor(), BrokenExecutor()])]
+        )
+
+    stage.send([b"return"] * 3)
+    with stage.consumer() as queue, pytest.raises(BrokenExecutor):
+        queue.run(handle, until="empty")
+    assert queue.metrics().dead == 0
+
+
 def test_a_handler_that_keeps_returning_unusable_results_ends_the_run(stage):
     stage.send([b"return"] * 20)
     with stage.consumer(max_failures=10) as queue, pytest.raises(TypeError, match="has not run"):
@@ -292,6 +304,15 @@ def test_a_child_sees_the_whole_job_can_settle_it_and_is_recycled(stage, tmp_pat
     assert pids[0] == pids[1] != pids[2] == pids[3] != str(os.getpid())
     (letter,) = stage.cluster.records(f"{stage.name}.dead")
     assert (dict(letter.headers)["error.id"].decode(), stage.describe().acknowledged) == (ids[1], 2)
+
+
+def test_the_outcomes_of_quick_jobs_are_stored_while_the_childs_next_job_hangs(stage):
+    stage.send([*[b"return"] * 300, b"hang"])
+    with ThreadPoolExecutor(1) as pool, stage.consumer() as queue:
+        running = pool.submit(queue.run, handlers.plain, processes=1)
+        wait_until(lambda: stage.describe().acknowledged == 300)
+        queue.stop()
+        running.result()
 
 
 def test_a_handler_that_a_child_cannot_import_is_refused_before_any_job_is_taken(stage, monkeypatch):

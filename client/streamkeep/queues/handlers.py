@@ -20,7 +20,7 @@ from streamkeep.queues.demand import YIELD_S
 from streamkeep.queues.interceptors import JobInterceptor, intercepted
 from streamkeep.queues.jobs import AnyJob, Postpone, Reject, Retry, state_of
 from streamkeep.queues.member import QueueMember
-from streamkeep.queues.results import UnusableResult, complete, is_shut_down_pool
+from streamkeep.queues.results import UnusableResult, complete, deciding_error, is_shut_down_pool
 from streamkeep.queues.threads import Handler, HandlerThread
 from streamkeep_common.tasks import cancel_and_wait, start_task
 
@@ -95,6 +95,7 @@ class HandlerPool:
         """
         member = self._member
         member.on_jobs_lost = self._cancel_lost
+        member.gathers_outcomes = self._slots[0].child is not None
         member.ask_for(len(self._slots), prefetches=True)
         for slot in self._slots:
             self._start(slot)
@@ -140,6 +141,7 @@ class HandlerPool:
     async def _cancel_all(self) -> None:
         self._is_cancelling = True
         self._member.on_jobs_lost = None
+        self._member.gathers_outcomes = False
         self._member.ask_for(0)
         running = [slot.job for slot in self._slots if slot.job is not None]
         for job in running:
@@ -284,8 +286,7 @@ class HandlerPool:
         return TimeoutError(f"the handler ran for longer than max_processing_ms={limit_ms}")
 
     def _failed(self, job: AnyJob, error: BaseException) -> None:
-        while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:  # as from a TaskGroup
-            error = error.exceptions[0]
+        error = deciding_error(error)
         if self._is_cancelling or isinstance(error, KeyboardInterrupt):
             self._member.release(job)
         elif isinstance(error, BrokenExecutor):

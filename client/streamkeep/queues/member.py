@@ -21,7 +21,7 @@ from streamkeep.client import Client
 from streamkeep.consumer.decoding import BatchDecoder
 from streamkeep.groups.membership import NEVER, GroupMember
 from streamkeep.groups.session import MemberSession
-from streamkeep.queues.demand import MAX_UNSTARTED_BYTES, ByteWindow, Demand
+from streamkeep.queues.demand import MAX_UNSTARTED_BYTES, YIELD_S, ByteWindow, Demand
 from streamkeep.queues.jobs import (
     AnyJob,
     Job,
@@ -96,6 +96,8 @@ class QueueMember:
         self.stopped = asyncio.Event()
         """An event that is set once the worker starts no more jobs, after `stop` or a fatal error."""
         self.on_jobs_lost: Callable[[], None] | None = None
+        self.gathers_outcomes = False
+        """Whether an outcome may wait for those of the next jobs, whose handlers cannot end this process."""
         self._definition, self._decoder = definition, decoder
         self._request = _join_request(queue, definition, options)
         self._session = MemberSession(client, self._request, self, extension=self)
@@ -353,7 +355,12 @@ class QueueMember:
     def _finish(self, job: AnyJob, outcome: Outcome, delay_ms: int = 0) -> None:
         self._settlements.add(outcome, self._let_go(job, outcome).partition, job.offset, delay_ms)
         self._demand.finished += outcome != "released"
-        self._session.wake()
+        if not (self.gathers_outcomes and self._unstarted and self._has_just_reported()):
+            self._session.wake()
+
+    def _has_just_reported(self) -> bool:
+        """Return whether a recent settlement is unanswered. Its answer sends the outcomes that follow it."""
+        return self._settlements.awaits_answer_since(self.client.clock.monotonic() - YIELD_S)
 
     def _let_go(self, job: AnyJob, status: Status) -> Lease:
         """Give a held job its final status, and return its lease."""
@@ -411,6 +418,8 @@ class QueueMember:
             _check_may_settle(job, verdict)
         for job in jobs:
             self.apply(job, verdict, chance)
+        if self.gathers_outcomes:  # The caller is waiting.
+            self._session.wake()
         for job in [job for job in jobs if state_of(job).status == "dying"]:
             while not self._has_letter_result(job):
                 await self._until(partial(self._has_letter_result, job))

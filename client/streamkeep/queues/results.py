@@ -8,12 +8,15 @@ import inspect
 import itertools
 import subprocess
 import types
+from collections import deque
+from collections.abc import ItemsView, KeysView, ValuesView
 from functools import partial
 from typing import Any
 
 from streamkeep.queues.threads import HandlerThread, as_failure
 
 _PLAIN = frozenset({type(None), bool, int, float, str, bytes})
+_CONTAINERS = (list, tuple, set, frozenset, dict, deque, KeysView, ValuesView, ItemsView)
 _NEVER_RUN = (
     *(types.GeneratorType, types.AsyncGeneratorType, types.FunctionType, types.MethodType, partial),
     *(map, filter, zip, enumerate, itertools.chain, itertools.starmap),
@@ -25,20 +28,34 @@ class UnusableResult(Exception):  # noqa: N818 - it never reaches a program
 
 
 async def complete(result: Any, thread: HandlerThread) -> None:
-    """Wait for all the work in a handler's result, and raise the error of any that fails.
+    """Wait for all the work in a handler's result, and raise the error of the first that fails.
 
-    Lists, tuples, sets and the values of dicts are searched. Anything that is not work is ignored.
+    Containers are searched, and anything that is not work is ignored. Work that has begun is awaited even
+    after a failure, because it would otherwise overlap with the job's retry and with later jobs of its key.
     """
     pending, seen = [result], {}
-    while pending:
-        each = pending.pop()
-        if type(each) in _PLAIN or id(each) in seen:  # Some objects return themselves when they are awaited.
-            continue
-        seen[id(each)] = each
-        if isinstance(each, list | tuple | set | frozenset | dict):
-            pending += reversed(list(each.values() if isinstance(each, dict) else each))
-        else:
-            pending.append(await _wait_for(each, thread))
+    failures: list[Exception] = []
+    try:
+        while pending:
+            each = pending.pop()
+            if type(each) in _PLAIN or id(each) in seen:  # Some objects return themselves when awaited.
+                continue
+            seen[id(each)] = each
+            if isinstance(each, _CONTAINERS):
+                pending += reversed([*each, *each.values()] if isinstance(each, dict) else list(each))
+            elif failures and inspect.iscoroutine(each):
+                each.close()
+            else:
+                try:
+                    pending.append(await _wait_for(each, thread))
+                except Exception as error:
+                    failures.append(error)
+    finally:
+        for each in pending:
+            if isinstance(each, concurrent.futures.Future | asyncio.Future):
+                each.cancel()
+    if failures:
+        raise failures[0]
 
 
 async def _wait_for(work: Any, thread: HandlerThread) -> object:
@@ -85,6 +102,20 @@ def describe_exit(code: int | None) -> str:
     if code is None:
         return "ended"
     return f"exited with code {code}" if code >= 0 else f"was killed by signal {-code}"
+
+
+def deciding_error(error: BaseException) -> BaseException:
+    """Return the exception that stands for a group of them: its only one, or the failure of a pool."""
+    while isinstance(error, BaseExceptionGroup):
+        of_pools = error.subgroup(_is_pool_failure)
+        if of_pools is None and len(error.exceptions) > 1:
+            break
+        error = (of_pools or error).exceptions[0]
+    return error
+
+
+def _is_pool_failure(error: BaseException) -> bool:
+    return isinstance(error, concurrent.futures.BrokenExecutor) or is_shut_down_pool(error)
 
 
 def is_shut_down_pool(error: BaseException) -> bool:

@@ -42,6 +42,10 @@ class Settlements:
         """Whether the outcome of any job is still unsent or has not been confirmed by the broker."""
         return bool(self._open) or any(each != Settlement(number=each.number) for each, _ in self._unanswered)
 
+    def awaits_answer_since(self, time_s: float) -> bool:
+        """Return whether a report that was sent after `time_s` is still unconfirmed."""
+        return bool(self._unanswered) and self._unanswered[-1][1] > time_s
+
     def add(self, outcome: Outcome, partition: int, offset: int, delay_ms: int = 0) -> None:
         self._open[outcome, partition, delay_ms].append(offset)
 

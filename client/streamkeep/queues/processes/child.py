@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from streamkeep.queues.copies import JobCopy, RawJob
 from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
 from streamkeep.queues.processes.messages import LENGTH, READY, Report, decode_job, framed
-from streamkeep.queues.results import complete
+from streamkeep.queues.results import complete, deciding_error
 from streamkeep.queues.threads import Handler, HandlerThread
 from streamkeep.serializers import Serializer
 
@@ -120,7 +120,8 @@ class _Runner:
             if (result := context.run(self._program.handler, job)) is not None:
                 self._loop.run(self._complete(result), context=context)
         except BaseException as error:
-            is_last = isinstance(error, MemoryError | BrokenExecutor) or not isinstance(error, Exception)
+            cause = deciding_error(error)
+            is_last = isinstance(cause, MemoryError | BrokenExecutor) or not isinstance(cause, Exception)
             return Report.of(error)._replace(is_last=is_last)
         finally:
             self._parent.job = None

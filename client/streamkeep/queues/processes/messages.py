@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from streamkeep.queues.copies import RawJob
 from streamkeep.queues.jobs import Postpone, Reject, Retry, Verdict
 from streamkeep.queues.letters import error_message
-from streamkeep.queues.results import UnusableResult
+from streamkeep.queues.results import UnusableResult, deciding_error
 from streamkeep_common.errors import LeaseLostError
 from streamkeep_common.limits import KIB, MIB
 
@@ -74,8 +74,7 @@ class Report(NamedTuple):
     def of(cls, outcome: BaseException | str) -> Report:
         if isinstance(outcome, str):
             return cls(outcome)
-        while isinstance(outcome, BaseExceptionGroup) and len(outcome.exceptions) == 1:
-            outcome = outcome.exceptions[0]
+        outcome = deciding_error(outcome)
         kind = next((each.__name__ for each in _KNOWN if isinstance(outcome, each)), "")
         after_ms = outcome.after_ms if isinstance(outcome, Retry | Postpone) else None
         trace = "" if kind else "".join(traceback.format_exception(outcome))[-_MAX_TEXT:]
