@@ -11,6 +11,8 @@ from typing import Any
 
 import msgspec
 
+from streamkeep.datatypes.ticks import moment_of
+
 _CONDITION = re.compile(r"\s*(.+?)\s*(!=|<=|>=|==?|<|>)\s*(.*?)\s*", re.DOTALL)
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]{1,4})?")
 _COMPARISONS: dict[str, Callable[[Any, Any], bool]] = {
@@ -25,8 +27,9 @@ _decode_json = msgspec.json.Decoder(float_hook=Decimal).decode
 class FieldCondition:
     """A condition on a field of JSON values, such as `address.city = Bonn` or `total > 100`.
 
-    Numbers are compared as numbers, even in quotes, unless the condition's value has quotes too. Any item of
-    a list may match. `unreadable` counts the values that were not JSON. Raises ValueError.
+    Numbers are compared as numbers, even in quotes, and ISO 8601 times as times, unless the condition's value
+    has quotes. Any item of a list may match. `unreadable` counts the values that were not JSON. Raises
+    ValueError.
     """
 
     def __init__(self, text: str) -> None:
@@ -35,6 +38,7 @@ class FieldCondition:
         self._path, self._sign, self._text = found.groups()
         self._is_quoted = len(self._text) > 1 and self._text[0] == self._text[-1] in "\"'"
         self._number = Decimal(self._text) if _NUMBER.fullmatch(self._text) else None
+        self._moment = moment_of(self._text)
         self._text = self._text[1:-1] if self._is_quoted else self._text
         self.unreadable = 0
 
@@ -49,6 +53,10 @@ class FieldCondition:
         pair: tuple[object, object] | None = None
         if isinstance(value, bool | None):
             pair = None if self._is_quoted or self._sign in _COMPARISONS else (json.dumps(value), self._text)
+        elif self._moment is not None:
+            moment = moment_of(value)
+            if moment is not None and (moment.kind == "time") == (self._moment.kind == "time"):
+                pair = moment.nanoseconds, self._moment.nanoseconds
         elif self._number is None:
             pair = (value, self._text) if isinstance(value, str) else None
         elif isinstance(value, int | Decimal) or (isinstance(value, str) and _NUMBER.fullmatch(value)):

@@ -70,6 +70,13 @@ def test_a_field_filter_compares_numbers_as_numbers_and_keeps_their_digits():
         FieldCondition("total")
 
 
+def test_a_field_filter_compares_times_as_times():
+    data = b'{"at": "2024-03-25T10:00:00+02:00", "day": "2024-03-25", "note": "soon"}'
+    true = ["at<2024-03-25 09:00", "at=2024-03-25T08:00:00Z", "at>2024-03-25", "day=2024-03-25", "at>2024-03"]
+    false = ["at>2024-03-25 09:00", "at='2024-03-25T08:00:00Z'", "note>2024-03-25", "at>09:00"]
+    assert [each for each in true + false if FieldCondition(each).search(data)] == true
+
+
 @pytest.mark.parametrize(
     ("form", "text", "stored"),
     [
