@@ -14,12 +14,14 @@ from streamkeep_common.seams import Disk
 from streamkeep_coordinator.storage.directory import DataDirectory
 from streamkeep_coordinator.storage.errors import CannotRecoverError
 from streamkeep_coordinator.storage.force import skip_producer_ids, sole_member
+from streamkeep_coordinator.storage.snapshots import ReceivedSnapshot, SnapshotId
 from streamkeep_coordinator.storage.storage import Storage
 from streamkeep_proto.v1.metadata_pb2 import (
     ClusterRecord,
     FeatureLevelRecord,
     MetadataEntry,
     MetadataRecord,
+    MetadataSnapshot,
     ProducerIdsRecord,
     QuorumRecord,
 )
@@ -27,6 +29,12 @@ from streamkeep_proto.v1.raft_pb2 import RaftEntry
 
 RECORDS_PER_ENTRY = 1_000
 TERM = 1
+INDEXES_PER_EPOCH = 1 << 32
+"""A rebuilt log starts at its cluster epoch times this, which is beyond every index of the lost log.
+
+A topic id contains the index at which the topic was created, and brokers and clients compare that with the
+current index to tell a new topic from an old or deleted one.
+"""
 
 
 def write_rebuilt(
@@ -41,7 +49,7 @@ def write_rebuilt(
     address: str,
     now_ms: int,
 ) -> None:
-    """Create a log with the cluster's first entry and `records`.
+    """Create a snapshot of an empty cluster, and a log with `records` after it.
 
     The directory is formatted last, so an interrupted run leaves no usable cluster. Raises CannotRecoverError
     if the directory is not empty, or DataDirectoryError if it cannot be used.
@@ -55,11 +63,14 @@ def write_rebuilt(
     try:
         member = sole_member(directory.open(coordinator_id), address)
         quorum = QuorumRecord(cluster_epoch=cluster_epoch, members=[member])
-        entries = [_entry(1, _first_records(cluster_id, quorum, rng), now_ms, quorum)]
+        start = SnapshotId(cluster_epoch * INDEXES_PER_EPOCH, TERM)
+        entries: list[RaftEntry] = []
         while chunk := list(islice(records, RECORDS_PER_ENTRY)):
-            entries.append(_entry(len(entries) + 1, chunk, now_ms))
+            entries.append(_entry(start.index + len(entries) + 1, chunk, now_ms))
         storage.recover()
-        storage.write(hard_state=(TERM, 0, 0), entries=entries)
+        storage.write(hard_state=(TERM, 0, 0))
+        storage.install(_snapshot(disk, path, start, _first_records(cluster_id, quorum, rng)))
+        storage.write(hard_state=(TERM, 0, start.index), entries=entries)
         directory.format(cluster_id, cluster_epoch)
     finally:
         storage.close()
@@ -78,8 +89,13 @@ def _first_records(cluster_id: str, quorum: QuorumRecord, rng: Random) -> list[M
     ]
 
 
-def _entry(
-    index: int, records: list[MetadataRecord], now_ms: int, quorum: QuorumRecord | None = None
-) -> RaftEntry:
+def _snapshot(disk: Disk, path: Path, at: SnapshotId, records: list[MetadataRecord]) -> ReceivedSnapshot:
+    snapshot = ReceivedSnapshot(disk, path, at)
+    snapshot.add(MetadataSnapshot(index=at.index, term=at.term, records=records).SerializeToString())
+    snapshot.finish()
+    return snapshot
+
+
+def _entry(index: int, records: list[MetadataRecord], now_ms: int) -> RaftEntry:
     data = MetadataEntry(index=index, term=TERM, time_ms=now_ms, records=records)
-    return RaftEntry(index=index, term=TERM, data=data.SerializeToString(), quorum=quorum)
+    return RaftEntry(index=index, term=TERM, data=data.SerializeToString())
