@@ -63,7 +63,7 @@ def test_a_group_that_starts_at_the_end_does_not_take_a_rebuilt_topic_for_a_new_
     on_cluster(story)
 
 
-@pytest.mark.parametrize("repair", [rebuilt])
+@pytest.mark.parametrize("repair", [rebuilt, recovered])
 def test_a_queue_follows_a_topic_that_is_created_again_after_the_metadata_was_lost(repair):
     async def story(world):
         async with world.consumer():  # creates the internal topic

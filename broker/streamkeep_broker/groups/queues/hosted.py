@@ -367,9 +367,9 @@ class HostedQueue:
         This handles the creation, growth and deletion of the queue's topic and of its dead-letter topic.
         """
         image, header = self._environment.topics.image, self.state.header
-        if is_deleted(image, header.topic_id):
+        if _is_gone(image, header.topic_id):
             self._topic_deleted()
-        if is_deleted(image, header.dead_letters_id):
+        if _is_gone(image, header.dead_letters_id):
             self.dispatcher.reset(DEAD_LETTERS)
             header.dead_letters_id, header.redrive_offset = b"", 0
         header.topic_id = header.topic_id or image.topic_ids.get(self.definition.topic, b"")
@@ -437,6 +437,16 @@ def is_deleted(image: ClusterImage, topic_id: bytes) -> bool:
     """
     created_at = int.from_bytes(topic_id[TOPIC_ID_PREFIX_BYTES:ID_BYTES])
     return bool(topic_id) and topic_id not in image.topics and created_at <= image.index
+
+
+def _is_gone(image: ClusterImage, topic_id: bytes) -> bool:
+    """Return whether a topic in a queue's state was deleted, or lost in a forced recovery of the metadata.
+
+    A lost topic's index may be beyond the recovered log's. It cannot be a new topic: the host that stored its
+    id had it in metadata that is no newer than this host's.
+    """
+    is_lost = image.cluster_epoch > 1 and bool(topic_id) and topic_id not in image.topics
+    return is_lost or is_deleted(image, topic_id)
 
 
 def _touches(settlement: Settlement, offsets: set[tuple[int, int]]) -> bool:
