@@ -18,7 +18,7 @@ ACLS_AT_A_TIME = 1_000
 
 
 class KnownAcls(NamedTuple):
-    """The sets of `CopiedAcls`: the rules that a link may remove, and the others that both clusters have."""
+    """The sets of `CopiedAcls`: the rules that a link may remove, and others that both clusters have had."""
 
     added: frozenset[Acl]
     shared: frozenset[Acl]
@@ -79,7 +79,8 @@ class AclCopier:
         self._to_add, self._to_remove = to_add[:ACLS_AT_A_TIME], to_remove[:ACLS_AT_A_TIME]
         self._read_ms = asked_ms if max(len(to_add), len(to_remove)) <= ACLS_AT_A_TIME else 0
         added, in_both = self._known.added.union(self._to_add), planning.acls_of_link(self._config, theirs)
-        self._known = KnownAcls(added, frozenset(in_both.intersection(ours) - added))
+        # A shared rule that the source revokes is remembered, so that a failback can name it.
+        self._known = KnownAcls(added, self._known.shared.union(in_both).intersection(ours) - added)
 
     async def apply(self) -> None:
         """Make the changes that `read` has found."""

@@ -159,6 +159,11 @@ class LinkConfig:
         """
         return replace(self, source=self.destination, destination=self.source, start="earliest")
 
+    @property
+    def named_topics(self) -> set[str]:
+        """The topics that the link selects by their full names, and which should therefore exist."""
+        return {each for each in self.topics if "*" not in each and self.selects_topic(each)}
+
     def selects_topic(self, topic: str) -> bool:
         """Return whether the link copies this topic. The state topics of links, and the `.diverged` topics
         that keep truncated records, are never copied.

@@ -26,6 +26,7 @@ from streamkeep.mirror.state import read_checkpoints
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
+    CorruptDataError,
     InvalidBatchError,
     InvalidRequestError,
     NotLeaderError,
@@ -228,12 +229,18 @@ class _Attempt:
         return True
 
     async def _check_last_batch(self) -> None:
-        """Truncate the mirror if its last batch is not the one that the source has at that offset."""
-        if self._destination.is_from_kafka:
-            return
+        """Truncate the mirror if its last batch is not the one that the source has at that offset. Raises
+        CorruptDataError instead if the source is Kafka, where compaction hides how far back the logs differ.
+        """
         start = max(self._appender.stored.log_start_offset, self._checkpoint.intact_from)
         matcher = Matcher(self._source, self._destination.logs, self._partition)
-        if (offset := await matcher.divergence(start, self._appender.end_offset)) is not None:
+        if self._destination.is_from_kafka:
+            if (offset := await matcher.replaced_record(start, self._appender.end_offset)) is not None:
+                raise CorruptDataError(
+                    f"Kafka has another record at offset {offset} of {self._topic_partition} than its "
+                    "mirror: Kafka has lost records. Delete the mirror to copy the topic again"
+                )
+        elif (offset := await matcher.divergence(start, self._appender.end_offset)) is not None:
             await self._save_and_cut(offset, "the source has other records at these offsets")
 
     async def _return_to_point(self) -> None:

@@ -10,11 +10,13 @@ from contextlib import aclosing, closing
 
 from streamkeep.mirror.diverged import LogReader, decode_frame
 from streamkeep.mirror.source import Source, SourcePartition
-from streamkeep_common.errors import OffsetOutOfRangeError
+from streamkeep_common.errors import InvalidBatchError, OffsetOutOfRangeError
 from streamkeep_common.records import CONTROL, FrameHeader
 from streamkeep_common.tasks import AutoResetEvent
 
 Frame = tuple[FrameHeader, bytes]
+
+_MAX_EMPTY_BATCHES = 16
 
 
 async def source_frame(source: Source, partition: SourcePartition, offset: int) -> Frame | None:
@@ -55,7 +57,7 @@ def _entries(header: FrameHeader, frame: bytes) -> dict[int, tuple[object, ...]]
 
 
 class Matcher:
-    """Compares one partition of a Streamkeep source with its mirror, which `logs` reads."""
+    """Compares one partition of the source with its mirror, which `logs` reads."""
 
     def __init__(self, source: Source, logs: LogReader, partition: SourcePartition) -> None:
         self._source = source
@@ -75,6 +77,34 @@ class Matcher:
         except OffsetOutOfRangeError:
             return None
         return None if theirs is None else have_same_records(ours, theirs)
+
+    async def replaced_record(self, start_offset: int, end_offset: int) -> int | None:
+        """Return the offset of the mirror's last record between these offsets, if the source has another key
+        or value there. This is for Kafka, whose batches are built again and may get new timestamps.
+        """
+        try:
+            if not (ours := await self._last_entries(start_offset, end_offset)):
+                return None
+            offset = max(ours)
+            frame = await source_frame(self._source, self._partition, offset)
+        except (OffsetOutOfRangeError, InvalidBatchError):  # The source no longer has the record.
+            return None
+        theirs = None if frame is None else _entries(*frame).get(offset)
+        return offset if theirs is not None and theirs[:2] != ours[offset][:2] else None
+
+    async def _last_entries(self, start_offset: int, end_offset: int) -> dict[int, tuple[object, ...]]:
+        """Return the entries of the mirror's last batch that is more than a gap."""
+        for _ in range(_MAX_EMPTY_BATCHES):
+            if end_offset <= start_offset:
+                break
+            async with aclosing(
+                self._logs.frames(self._partition.topic_partition, end_offset - 1, end_offset)
+            ) as frames:
+                header, frame = await anext(frames)
+            if entries := _entries(header, frame):
+                return entries
+            end_offset = header.base_offset
+        return {}
 
     async def divergence(self, start_offset: int, end_offset: int) -> int | None:
         """Return the offset from which the mirror's records between these offsets may not be the source's,

@@ -82,7 +82,7 @@ def plan_topics(
     """
     names = {name for name, each in source.topics.items() if each.mirror_of != destination_id}
     names |= {name for name, each in destination.items() if each.mirror.link == config.name}
-    names |= {each for each in config.topics if WILDCARD not in each and config.selects_topic(each)}
+    names |= config.named_topics
     plans = {}
     for name in sorted(names):
         theirs, ours = source.topics.get(name), destination.get(name)

@@ -14,9 +14,10 @@ import pytest
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from streamkeep import Admin
-from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError
-from streamkeep.mirror.kafka import requests
+from streamkeep.mirror import Endpoint, LinkConfig, MirrorOperationError, copier
+from streamkeep.mirror.kafka import reading, requests
 from streamkeep.mirror.kafka.converting import codec_of
+from streamkeep.mirror.kafka.reading import record_of
 from streamkeep.mirror.operations import from_kafka
 from streamkeep.testing import Cluster
 from streamkeep.topic_partition import TopicPartition
@@ -213,3 +214,26 @@ async def test_a_drill_proves_a_copy_and_fails_while_the_link_is_down(
     monkeypatch.setattr(from_kafka, "MAX_LAG_S", 0.1)
     write(source, "proved", [b"late"])
     assert "is not running" in (await admin.drill(config)).findings[0]
+
+
+async def test_a_record_that_kafka_has_replaced_stops_the_partition_and_blocks_the_switchover(
+    source, admin, link, monkeypatch
+):
+    """After an unclean election or a restore, Kafka has other records at offsets that were copied."""
+    config = link("replaced")
+    write(source, "replaced", [b"kept", b"new"])
+    with monkeypatch.context() as earlier:
+        earlier.setattr(reading, "record_of", lambda each: record_of(each)._replace(value=b"kept"))
+        async with running(config):
+            await caught_up(config)
+    with pytest.raises(MirrorOperationError, match="replaced-0 differs from Kafka at offset 1"):
+        await admin.switchover(config)
+    write(source, "replaced", [b"later"])
+    monkeypatch.setattr(copier, "STOPPED_AFTER_S", 0.1)
+
+    async def has_stopped():
+        (topic,) = (await admin.describe_mirror("replaced")).topics
+        assert "Kafka has another record at offset 1" in topic.stopped.get(0, "")
+
+    async with running(config):
+        await eventually(has_stopped)

@@ -74,6 +74,18 @@ async def test_the_lag_behind_a_source_that_is_a_mirror_is_unknown_and_its_failo
     assert (status.state, status.lag_s, status.topics[0].lag_s) == ("running", None, None)
     (warning,) = (await regions.operate(fail_over, config, dry_run=True)).warnings
     assert "itself a mirror" in warning
+    await regions.west.admin.pause_mirror(config.name, ["t"])
+    stopped, relayed = (await regions.operate(fail_over, config, dry_run=True)).warnings
+    assert "had stopped copying" in stopped and relayed == warning
+
+
+@in_two_regions
+async def test_a_topic_that_the_link_file_names_in_vain_fails_a_drill_and_is_in_the_plan(regions):
+    await regions.east.admin.create_topic("t", partitions=1)
+    await regions.run_link(config := regions.config("t", "hidden"))
+    (finding,) = (await regions.operate(drill, config, dry_run=True)).findings
+    (warning,) = (await regions.operate(switchover, config, dry_run=True)).warnings
+    assert finding.startswith("topic hidden does not exist") and "names hidden" in warning
 
 
 @in_two_regions

@@ -144,3 +144,22 @@ async def test_a_failback_names_a_revocation_that_the_link_never_copied(regions)
     await regions.operate(fail_over, config)
     (warning,) = (await regions.operate(failback, config, dry_run=True)).warnings
     assert warning.endswith(f"remove those that were revoked: {RULE}")
+
+
+@in_two_regions
+async def test_a_failback_names_a_revoked_rule_that_the_destination_had_before_the_link(regions):
+    config, _ = await with_rule(regions, regions.east, regions.west)
+    await regions.east.admin.remove_acls([RULE])
+    await regions.sleep(FOLLOWS_S)
+    await regions.operate(fail_over, config)
+    (warning,) = (await regions.operate(failback, config, dry_run=True)).warnings
+    assert warning.endswith(f"remove those that were revoked: {RULE}")
+
+
+@in_two_regions
+async def test_a_switchover_names_a_group_that_was_deleted_in_the_source(regions):
+    config, _ = await mirrored(regions)
+    await regions.sleep(FOLLOWS_S)
+    await regions.east.admin.delete_groups(["g"])
+    (warning,) = (await regions.operate(switchover, config, dry_run=True)).warnings
+    assert warning.startswith("the groups or queues g have offsets that only the destination has")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 import confluent_kafka as kafka
 from confluent_kafka import KafkaError, KafkaException
@@ -18,7 +18,7 @@ from streamkeep.mirror.kafka.converting import KafkaRecord
 from streamkeep.mirror.kafka.differences import Differences
 from streamkeep.mirror.kafka.reading import POLL_S, ROUND_BYTES, ROUND_RECORDS, new_consumer, record_of
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.errors import UnavailableError
+from streamkeep_common.errors import InvalidBatchError, UnavailableError
 
 _Records = AsyncGenerator[KafkaRecord]
 
@@ -99,6 +99,8 @@ class Comparer:
                 if error.code() != KafkaError._PARTITION_EOF:
                     raise error_of(error)
                 return records, max(position, message.offset() or 0)
-            records.append(record_of(message))
-            position, size_bytes = records[-1].offset + 1, size_bytes + records[-1].size_bytes
+            position = (message.offset() or 0) + 1
+            with suppress(InvalidBatchError):  # If the mirror has passed it, an operator has skipped it.
+                records.append(record_of(message))
+                size_bytes += records[-1].size_bytes
         return records, position

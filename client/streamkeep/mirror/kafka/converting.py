@@ -114,6 +114,15 @@ def chunks_of(
     yield from _cover(held, offset, end_offset, stamp, codec)
 
 
+def can_be_copied(record: KafkaRecord) -> bool:
+    """Return whether a record fits into a batch. The link gets past any other only if told to skip it."""
+    try:
+        list(chunks_of([record], record.offset, record.offset + 1, codec=Codec.NONE, now_ms=0))
+    except InvalidBatchError:
+        return False
+    return True
+
+
 def _problem_of(record: KafkaRecord) -> str:
     if not NO_TIMESTAMP <= record.timestamp_ms <= MAX_TIMESTAMP_MS:
         return f"its timestamp, {record.timestamp_ms}, is not between 0 and {MAX_TIMESTAMP_MS}"

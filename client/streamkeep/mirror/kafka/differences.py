@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from streamkeep.mirror.kafka.converting import KafkaRecord
+from streamkeep.mirror.kafka.converting import KafkaRecord, can_be_copied
 from streamkeep_common.records.compacted import NO_TIMESTAMP
 
 
@@ -10,7 +10,8 @@ class Differences:
     """Compares two logs that are passed to it in offset order.
 
     The two sides are compacted independently. A record that only one of them has is therefore no difference
-    if it is a tombstone, or if a later record has its key. Only such keys are remembered.
+    if it is a tombstone, or if a later record has its key. Only such keys are remembered. Nor is a record
+    that cannot be copied a difference, because an operator must have skipped it.
     """
 
     def __init__(self, *, is_compacted: bool) -> None:
@@ -36,6 +37,8 @@ class Differences:
         if original is not None and copy is not None:
             if not _is_copy(original, copy):
                 self._first = self._first or f"the records at offset {record.offset} differ"
+            return
+        if copy is None and not can_be_copied(record):
             return
         side = "Kafka" if copy is None else "the mirror"
         difference = f"only {side} has the record at offset {record.offset}"

@@ -37,7 +37,7 @@ def topic_problem(link: str, source: TopicInfo | None, mirror: TopicInfo | None)
     problem.
     """
     if source is None:
-        return "exists only in the destination cluster"
+        return "exists only in the destination cluster" if mirror else "does not exist, or ACLs hide it"
     if mirror is None or mirror.mirror.link != link:
         return "has no mirror in the destination cluster"
     for side, topic, expected in (("destination", mirror, TOPIC_MIRROR), ("source", source, TOPIC_WRITABLE)):

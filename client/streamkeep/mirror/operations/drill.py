@@ -111,7 +111,7 @@ async def _matching_topics(
     """
     originals = await describe_topics(source, lambda each: config.selects_topic(each.name))
     mirrors = await topics_of_link(destination, config.name)
-    names = originals.keys() | mirrors.keys()
+    names = originals.keys() | mirrors.keys() | config.named_topics
     if unknown := set(wanted) - names:
         raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
     if not names:

@@ -9,26 +9,30 @@ from typing import Final
 from streamkeep.client import Client
 from streamkeep.mirror.catalog import topics_of_link
 from streamkeep.mirror.config import LinkConfig
+from streamkeep.mirror.diverged import LogReader
 from streamkeep.mirror.kafka.source import KafkaSource
+from streamkeep.mirror.matching import Matcher
 from streamkeep.mirror.operations import comparison, plans
 from streamkeep.mirror.operations.drill import DrillReport
 from streamkeep.mirror.operations.failover import Promotion
-from streamkeep.mirror.operations.losses import left_out_warnings
+from streamkeep.mirror.operations.losses import left_out_warnings, missing_topic_warnings
 from streamkeep.mirror.operations.plans import MirrorOperationError, Report, listed
-from streamkeep.mirror.operations.readiness import check_inactive
+from streamkeep.mirror.operations.readiness import check_inactive, leftover_group_warnings
 from streamkeep.mirror.operations.retention import is_compacted, retention_losses
 from streamkeep.mirror.operations.steps import (
     LINK_ADVICE,
     Progress,
     StoredPoints,
+    for_each,
     namesakes,
     silently,
 )
 from streamkeep.mirror.operations.switchover import CATCH_UP_S, MAX_LAG_S, resume_copying
 from streamkeep.mirror.planning import setting_changes, uncopied_offsets
 from streamkeep.mirror.points import first_offsets, partitions_of
-from streamkeep.mirror.source import SourceTopic
+from streamkeep.mirror.source import SourcePartition, SourceTopic
 from streamkeep.mirror.state import LinkState
+from streamkeep.topic_partition import TopicPartition
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_WRITABLE
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -65,7 +69,7 @@ async def switchover_from_kafka(
     progress(f"checking that the Kafka topics stay unchanged for {QUIET_S:g} s")
     point = await _final_point(source, mirrors)
     quiet_until_s, first = destination.clock.monotonic() + QUIET_S, plans.positions_of(point, config)
-    report.warnings += await _group_warnings(source)
+    report.warnings += await _group_warnings(config, source, destination, mirrors, point)
 
     async def check_unchanged() -> None:
         plans.check_unchanged(first, plans.positions_of(await _final_point(source, mirrors), config))
@@ -121,6 +125,7 @@ async def _plan(
         if uncopied := described.keys() - {each.name for each in selected}:
             _check_readable([described[each] for each in uncopied])
             raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
+        report.warnings += missing_topic_warnings(config, described)
     return mirrors, report
 
 
@@ -152,9 +157,15 @@ def _unread_groups(point: RestorePoint) -> str:
     return f"the offsets of these groups cannot be read: {listed(unread)}" if unread else ""
 
 
-async def _group_warnings(source: KafkaSource) -> list[str]:
+async def _group_warnings(
+    config: LinkConfig,
+    source: KafkaSource,
+    destination: Client,
+    mirrors: Sequence[TopicInfo],
+    point: RestorePoint,
+) -> list[str]:
     """Return a warning for each reason why the link may not have every group's position."""
-    warnings = []
+    warnings = await leftover_group_warnings(config, point, destination, mirrors)
     if shared := await source.share_groups():
         warnings.append(
             f"the positions of Kafka's share groups are not copied, and nothing checks that they have "
@@ -227,9 +238,26 @@ async def _check_complete(
         raise MirrorOperationError(listed(losses.refusals), advice=_RAISE_RETENTION)
     # Kafka does not tell whether it has dropped a tombstone before the link read it.
     compacted = [each for each in mirrors if is_compacted(each)]
-    if differences := await _differences(source, destination, compacted, point):
+    differences = await _differences(source, destination, compacted, point)
+    if differences := differences or await _replaced_records(source, destination, mirrors, point):
         raise MirrorOperationError(listed(differences), advice=_COPY_AGAIN)
     return [*losses.warnings, *left_out_warnings(state, mirrors)]
+
+
+async def _replaced_records(
+    source: KafkaSource, destination: Client, mirrors: Sequence[TopicInfo], point: RestorePoint
+) -> list[str]:
+    """Return a message for each partition whose last record is not the one that Kafka has at its offset."""
+    partitions, offsets = plans.partitions_in(mirrors), dict(partitions_of(point))
+
+    async def replaced(each: TopicPartition) -> int | None:
+        peer = partitions[each].mirror
+        matcher = Matcher(source, logs, SourcePartition(each, peer.peer_topic_id, peer.peer_cluster_id))
+        return await matcher.replaced_record(offsets[each].log_start_offset, offsets[each].end_offset)
+
+    async with aclosing(LogReader(destination)) as logs:
+        found = await for_each(destination, partitions, replaced)
+    return [f"{each} differs from Kafka at offset {at}" for each, at in found.items() if at is not None]
 
 
 async def _differences(
@@ -287,7 +315,7 @@ async def drill_from_kafka(
     losses = await retention_losses(destination, mirrors, [point])
     report.findings += filter(None, [_unread_groups(point), *losses.refusals])
     report.findings += await _differences(source, destination, mirrors, point)
-    report.warnings += losses.warnings + await _group_warnings(source)
+    report.warnings += losses.warnings + await _group_warnings(config, source, destination, mirrors, point)
     report.compared_partitions = len(ends)
     return report
 
@@ -297,7 +325,7 @@ async def _matching_topics(
 ) -> list[tuple[SourceTopic, TopicInfo]]:
     """Add the topics that are not mirrored properly to `report`, and return the others with their mirrors."""
     originals, mirrors = (await source.describe()).topics, await topics_of_link(destination, config.name)
-    names = originals.keys() | mirrors.keys() | {each for each in config.topics if "*" not in each}
+    names = originals.keys() | mirrors.keys() | config.named_topics
     if unknown := set(wanted) - names:
         raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
     if not names:

@@ -7,6 +7,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.group_offsets import CopiedGroups
 from streamkeep.mirror.operations.plans import listed
 from streamkeep.mirror.planning import State
@@ -42,7 +43,7 @@ def failover_warnings(
         yield f"the link had stopped copying {_with_states(stale)}, so their records may be out of date"
     if absent and is_whole_link:
         yield f"the link has no mirror of {_with_states(absent)}, so the failover does not include them"
-    yield from _point_warnings(state, [each for each in mirrors if each.name not in stale])
+    yield from _point_warnings(state, mirrors, stale)
     yield from left_out_warnings(state, mirrors)
     yield from (f"the link says: {each}" for each in hidden_groups_errors(state, mirrors))
     if _CONNECT_OFFSETS in names:
@@ -60,10 +61,12 @@ def _points(state: LinkState, mirrors: Iterable[TopicInfo]) -> list[tuple[TopicI
     return [(each, point) for each in mirrors if (point := state.point_of(each)) is not None]
 
 
-def _point_warnings(state: LinkState, mirrors: Sequence[TopicInfo]) -> Iterator[str]:
+def _point_warnings(state: LinkState, mirrors: Sequence[TopicInfo], stale: Collection[str]) -> Iterator[str]:
     points = _points(state, mirrors)
     newest_ms = max((point.asked_ms for _, point in points), default=0)
-    if older := [each.name for each, point in points if point.asked_ms < newest_ms]:
+    if older := [
+        each.name for each, point in points if point.asked_ms < newest_ms and each.name not in stale
+    ]:
         yield f"the restore point of {listed(older)} is older than the others', so transactions may be split"
     if relayed := [each.name for each, point in points if point.is_from_mirror]:
         yield (
@@ -114,6 +117,21 @@ def queue_warnings(
     queues = (group for point in points for group in point.groups if group.queue_state.dead_letters_id)
     if apart := {each.queue.dead_letters for each in queues}.difference(moved):
         yield f"the dead letters in {listed(apart)} do not move with their queues"
+
+
+def missing_topic_warnings(config: LinkConfig, found: Collection[str]) -> Iterator[str]:
+    """Yield a warning if the link file names topics that are not among those `found` in either cluster."""
+    if missing := config.named_topics.difference(found):
+        yield f"the link file names {listed(missing)}, which the source does not have or ACLs hide"
+
+
+def leftover_group_warnings(groups: Collection[str]) -> Iterator[str]:
+    """Yield a warning about groups that have offsets in a topic only in the destination."""
+    if groups:
+        yield (
+            f"the groups or queues {listed(groups)} have offsets that only the destination has; if they were "
+            "deleted in the source, delete them in the destination too, or they resume at those offsets"
+        )
 
 
 def revoked_acls_warnings(acls: Collection[Acl], live: str) -> Iterator[str]:

@@ -28,6 +28,7 @@ from streamkeep.mirror.planning import State, acl_changes, acls_of_link
 from streamkeep.mirror.source import SourcePartition
 from streamkeep.mirror.state import read_checkpoints
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.limits import KIB
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -82,6 +83,27 @@ async def unselected_group_warnings(
     return (
         [f"the link file leaves out the groups {listed(left)}, so their offsets do not move"] if left else []
     )
+
+
+async def leftover_group_warnings(
+    config: LinkConfig, source: RestorePoint, destination: Client, mirrors: Sequence[TopicInfo]
+) -> list[str]:
+    """Return a warning if groups have offsets in the mirrors, but none in the point `source`. The link does
+    not repeat deletions, and cannot tell them from groups that have only ever read the mirrors.
+    """
+    admin, topics = admin_of(destination), {each.name for each in mirrors}
+    found = await admin.list_group_offsets(
+        each.group for each in await admin.list_groups() if config.selects_group(each.group)
+    )
+    ours = {
+        (group, each.topic)
+        for group, offsets in found.items()
+        if not isinstance(offsets, StreamkeepError)
+        for each in offsets
+        if each.topic in topics
+    }
+    theirs = {(group.group, each.topic) for group in source.groups for each in group.topics}
+    return list(losses.leftover_group_warnings({group for group, _ in ours - theirs}))
 
 
 async def wait_for_acls(

@@ -78,6 +78,8 @@ async def switchover(
         uncopied = plans.uncopied_topics(old, selected)
         if uncopied and not topics and any(old[each.name].mirror.state == TOPIC_WRITABLE for each in moving):
             raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
+        if moving and not topics:
+            report.warnings += losses.missing_topic_warnings(config, {*old, *names})
         if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
             move = _Move(config, source, destination, report, progress)
             await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
@@ -178,12 +180,13 @@ class _Move:
             )
         await check_may_change(source, old, config.name)
         await check_may_change(destination, mirrors, config.name)
-        self._promotion.source_groups = await readiness.final_groups(config, source, old)
+        self._promotion.source_groups = groups = await readiness.final_groups(config, source, old)
         if copying := [each for each in mirrors if each.mirror.state == TOPIC_MIRROR]:
             await stored.wait_for_source(source, old, copying, MAX_LAG_S)
             await self._check_whole(old, mirrors, stored)
         current = list((await namesakes(destination, mirrors)).values())
         await self._promotion.check_groups(current, stored.state)
+        self._report.warnings += await readiness.leftover_group_warnings(config, groups, destination, current)
 
     async def _wait_for_last_records(
         self, frozen: Sequence[TopicInfo], mirrors: Sequence[TopicInfo], stored: StoredPoints

@@ -45,3 +45,11 @@ def test_without_compaction_every_missing_added_or_changed_record_is_a_differenc
     for change in ({"key": None}, {"value": b""}, {"timestamp_ms": 6}, {"headers": []}):
         copy = [log[0], log[1]._replace(**change), log[2]]
         assert first_difference(log, copy, is_compacted=False) == "the records at offset 1 differ"
+
+
+def test_a_record_that_could_only_be_skipped_is_no_difference():
+    first = KafkaRecord(0, b"key", b"value", 5)
+    for unfit in ({"timestamp_ms": -5}, {"headers": [("a", b"")] * 1_025}, {"value": bytes(9 << 20)}):
+        log = [first, first._replace(offset=1, **unfit)]
+        assert first_difference(log, [first], is_compacted=False) == ""
+        assert first_difference(log[1:], [first]) == ""
