@@ -86,6 +86,8 @@ def _outcome(code: CodeType, *, began_at: int, ended_at: int) -> Outcome:
     names = [dis.opname[each] for each in code.co_code[::2]]
     first, last = names[began_at // 2], names[ended_at // 2]
     if last in _LOOP_EXITS:
+        if names[ended_at // 2 - 1] == "END_FOR":
+            return Outcome.UNKNOWN  # An adapter such as `takewhile` ran out, and may have dropped a record.
         return Outcome.DOUBTFUL if ended_at in _after_handlers(code, began_at) else Outcome.PROCESSED
     # An adapter such as `islice` may release the iterator at any instruction without an exception.
     second = next((name for name in names[began_at // 2 + 1 :] if name not in ("EXTENDED_ARG", "NOP")), "")

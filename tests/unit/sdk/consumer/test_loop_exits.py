@@ -3,7 +3,7 @@
 import asyncio
 import sys
 from contextlib import aclosing, closing, nullcontext, suppress
-from itertools import islice
+from itertools import islice, takewhile
 
 import pytest
 
@@ -80,6 +80,16 @@ def raises_with_a_counter(items):
 
 def takes_some(items):
     for _item in islice(items, 2):
+        pass
+
+
+def drops_the_item_that_ends_it(items):
+    for _item in takewhile(lambda item: item < 2, items):
+        pass
+
+
+def drops_an_item_without_a_partner(items):
+    for _item, _number in zip(items, range(2), strict=False):
         pass
 
 
@@ -207,7 +217,10 @@ PROGRAMS = {
         *(breaks_in_a_handler_before_finally, breaks_in_a_handler_within_with, breaks_in_a_nested_handler),
         *(breaks_after_a_group_of_exceptions, gives_up_above_the_handler),
     ),
-    Outcome.UNKNOWN: (raises_with_a_counter, takes_some, searches, abandons_a_generator),
+    Outcome.UNKNOWN: (
+        *(raises_with_a_counter, takes_some, searches, abandons_a_generator),
+        *(drops_the_item_that_ends_it, drops_an_item_without_a_partner),
+    ),
 }
 
 
