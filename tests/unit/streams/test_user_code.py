@@ -29,6 +29,7 @@ from streamkeep.streams import (
 )
 from streamkeep.streams.codecs import source_codec
 from streamkeep.streams.engine.context import Write
+from streamkeep.streams.engine.state.snapshots import snapshot
 from streamkeep.streams.exact import identical
 from streamkeep_common.limits import MAX_BATCH_BYTES
 
@@ -99,7 +100,7 @@ def test_a_function_that_returns_a_coroutine_fails_its_record(use):
 ITERATED = ("flat_map", "map_batches", "time")
 
 
-@pytest.mark.parametrize("use", ["filter", "peek", "for_each", "branch", "table.filter"])
+@pytest.mark.parametrize("use", ["filter", "peek", "for_each", "branch", "table.filter", "count(of)"])
 def test_a_generator_is_neither_a_condition_nor_an_action(use):
     with pytest.raises(TypeError, match="never run"):
         USES[use](App("a"), generator)
@@ -126,6 +127,13 @@ def test_a_process_that_returns_a_single_value_fails(returned):
 
     stream(app := App("a")).process(Returns)
     with app.test() as test, pytest.raises(ProcessingError, match="yield each result"):
+        test.send("in", 1, key="k")
+
+
+@pytest.mark.parametrize("returned", [{"visits": 1}, "text", b"bytes", Model()])
+def test_a_flat_map_that_returns_a_single_value_fails(returned):
+    stream(app := App("a")).flat_map(lambda _: returned)
+    with app.test() as test, pytest.raises(ProcessingError, match=r"return \[value\]"):
         test.send("in", 1, key="k")
 
 
@@ -233,6 +241,45 @@ def test_an_initialized_value_in_state_and_in_a_dead_letter_is_unchanged(kind):
         test.restart()
         assert latest.get("k")["last"].amount == 5
         assert test.read("dead") == [("k", {"amount": 5.0})]
+
+
+@pytest.mark.parametrize("kind", [Frozen, Packed, Validated])
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_an_initialized_value_is_unchanged_in_the_results_of_stateful_steps(kind, is_nested):
+    @dataclass
+    class Holder:
+        held: dict[str, kind]
+
+    @dataclass
+    class Passes(Process):
+        def on_record(self, value):
+            yield value
+
+    app, seen = App("a"), []
+    values = app.stream("in", key=str, value=kind)
+    if is_nested:
+        values = values.map(lambda value: Holder({"a": value}), value=Holder)
+    values.process(Passes).for_each(seen.append)
+    lists = values.fold(list, lambda state, value: [*state, value], state=list[Holder if is_nested else kind])
+    lists.changes().for_each(seen.extend)
+    with app.test() as test:
+        test.send("in", b'{"amount": "500c"}', key="k")
+    assert [(each.held["a"] if is_nested else each).amount for each in seen] == [5.0, 5.0]
+
+
+def test_a_result_shares_nothing_with_the_state_that_it_came_from():
+    class Basket(Struct, dict=True):
+        items: list[int]
+
+        def __post_init__(self):
+            self.initial = list(self.items)
+
+    basket = Basket([1])
+    basket.items.append(2)
+    (copied,) = snapshot([basket])
+    basket.items.clear()
+    basket.initial.clear()
+    assert (copied.items, copied.initial) == ([1, 2], [1])
 
 
 @dataclass

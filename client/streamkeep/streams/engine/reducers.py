@@ -21,7 +21,7 @@ from streamkeep.streams.exact import UnstorableValueError
 from streamkeep.streams.json_types import without_numpy
 from streamkeep.streams.options import Options
 from streamkeep.streams.windows import WindowSpec
-from streamkeep.user_functions import NEEDS_AWAIT, check_function, unrun_error
+from streamkeep.user_functions import UNRUN, check_function, unrun_error
 
 Fail = Callable[[Columns, int, Exception], None]
 
@@ -296,7 +296,7 @@ def _summarize(aggregate: Aggregate[Any], values: Sequence[Any], times: Sequence
 
 
 def _usable_input(value: Any) -> Any:
-    if isinstance(value, NEEDS_AWAIT):
+    if isinstance(value, UNRUN):
         raise unrun_error(value)
     return without_numpy(value)  # A sum of NumPy's integers would wrap around.
 

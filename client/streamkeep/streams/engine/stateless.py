@@ -13,7 +13,8 @@ from streamkeep.streams.engine.columns import Columns, group_indexes
 from streamkeep.streams.engine.context import Context, Write
 from streamkeep.streams.engine.operator import Operator
 from streamkeep.streams.engine.step import Role, Step
-from streamkeep.user_functions import UNRUN
+from streamkeep.streams.json_types import is_model
+from streamkeep.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 from streamkeep_common.topics import check_topic_name
 
 K = TypeVar("K")
@@ -55,10 +56,26 @@ class Filter(Operator):
 class FlatMap(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
         function = self.step.config
-        batch, lists = self.apply(lambda value: list(function(value)), batch, batch.values)
+        batch, lists = self.apply(lambda value: _listed(function(value)), batch, batch.values)
         indexes = list(chain.from_iterable(map(repeat, range(len(batch)), map(len, lists))))
         batch, values = self.without_unrun(batch.take(indexes), list(chain.from_iterable(lists)))
         self.emit(batch.with_values(values))
+
+
+def _listed(returned: Any) -> list[Any]:
+    """Return the results of a `flat_map` function. Raises TypeError if it has returned a single value, whose
+    keys, characters or fields would otherwise become records.
+    """
+    if type(returned) is list:
+        return returned.copy()
+    if isinstance(returned, NEEDS_AWAIT):
+        raise unrun_error(returned)
+    if isinstance(returned, str | bytes | bytearray | Mapping) or is_model(type(returned)):
+        raise TypeError(
+            f"the function returned a {type(returned).__name__}; return [value] for one record, "
+            "or list(value) for one record for each of its parts"
+        )
+    return list(returned)
 
 
 class Records(Operator):
