@@ -154,7 +154,7 @@ async def test_a_broker_with_another_clusters_directory_is_refused(tmp_path: Pat
     async with Cluster(second, brokers=0) as cluster:
         code, said = await run_broker(cluster, 1, first / "broker-1")
     assert code == 1
-    assert "Connect the process to its original cluster" in said
+    assert "Connect the broker to its own cluster" in said
 
 
 async def test_garbage_and_plain_http_on_the_port_disturb_nobody(tmp_path: Path) -> None:
