@@ -214,9 +214,11 @@ def health(invocation: Invocation, /, *, wait: bool, watch_s: float | None) -> N
     It checks the quorum, coordinators, brokers, log directories, partition leaders, in-sync replicas, and
     consumer groups that are over a minute behind and whose lag is growing.
 
-    It also reports what stays until somebody acts: stuck groups, failed connectors, mirror links that do not
-    copy, dead letters, topics that a transaction has blocked for 10 s, and rack violations. --wait lists
-    these, but neither waits nor fails for them. An uneven cluster is healthy, with a notice.
+    It also reports what stays until somebody acts: failed connectors, mirror links that do not copy, hanging
+    transactions and rack violations. --wait lists these, but neither waits nor fails for them.
+
+    Notices do not change the exit code: dead letters, topics that a transaction has blocked for 10 s, groups
+    that do not commit, and an uneven cluster. They go to stderr, or under `notices` in JSON.
 
     \b
     streamctl cluster health || send-alert
@@ -275,11 +277,12 @@ def _show_health(invocation: Invocation, found: list[Problem]) -> None:
     from streamctl.reports.problems import faults, health_fields, notices, problems_table
 
     if faults(found) or invocation.is_data:
-        emit(invocation, health_fields(found), problems_table(found))
+        emit(invocation, health_fields(found), problems_table(faults(found)))
     else:
         click.echo("healthy")
+    if not invocation.is_data:
         for each in notices(found):
-            note(f"The {each.name} are {each.problem}.")
+            note(f"Notice: {each.kind} {each.name}: {each.problem}")
 
 
 def _fail_if_unhealthy(found: list[Problem]) -> None:

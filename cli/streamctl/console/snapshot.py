@@ -10,6 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from streamctl.console.history import DISK, LAG, RATE, History
+from streamctl.reports.group_health import NEVER_COMMITTED
 from streamctl.reports.group_rates import Rates
 from streamctl.reports.groups import GroupView, state_text
 from streamctl.reports.health import ClusterState, held_back, problems
@@ -83,8 +84,13 @@ class GroupSummary:
 
         `cluster health` reports groups by the same criteria.
         """
+        return bool(self.members) and self.is_overdue and (self.loses_ground or bool(self.obstacle))
+
+    @property
+    def loses_ground(self) -> bool:
+        """Whether the lag grows. That is not known of a group that has never committed."""
         is_growing = self.rates is not None and self.rates.in_per_s > self.rates.out_per_s
-        return bool(self.members) and self.is_overdue and (is_growing or bool(self.obstacle))
+        return is_growing and self.obstacle != NEVER_COMMITTED
 
 
 @dataclass(frozen=True, slots=True)

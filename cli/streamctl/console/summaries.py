@@ -15,7 +15,7 @@ from streamctl.console.history import LAG, RATE, History
 from streamctl.console.listing import MISSING, Grid, Shown, group_url, links, rate_text, topic_url, url
 from streamctl.console.rendering import number_text, plural
 from streamctl.console.snapshot import GroupSummary, Snapshot, TopicSummary, topic_of
-from streamctl.reports.problems import Problem
+from streamctl.reports.problems import Problem, faults, notices
 from streamctl.reports.workloads import EVERY
 from streamctl.text import seconds_text
 
@@ -62,18 +62,25 @@ def findings(snapshot: Snapshot) -> list[Finding]:
     """Return the cluster's problems, with one sentence for all partitions in the same state."""
     servers = [_of_server(each) for each in snapshot.problems if each.kind != "partition"]
     behind = [each for each in furthest_behind(snapshot.groups.values()) if each.is_falling_behind]
-    groups = [
-        Finding("warn", progress_sentence(each), group_url(each.name), "Explain") for each in behind[:3]
-    ]
-    if len(behind) > 3:
-        groups.append(
-            Finding("warn", f"{plural(len(behind), 'group')} in all are falling behind.", "/groups", "Groups")
-        )
-    return [*servers, *_of_partitions(snapshot), *groups]
+    losing = _of_groups([each for each in behind if each.loses_ground], "warn", "falling behind")
+    stuck = _of_groups([each for each in behind if not each.loses_ground], "idle", "stuck")
+    return [*servers, *_of_partitions(snapshot), *losing, *stuck]
+
+
+def _of_groups(groups: Sequence[GroupSummary], tone: str, state: str) -> Iterator[Finding]:
+    for each in groups[:3]:
+        yield Finding(tone, progress_sentence(each), group_url(each.name), "Explain")
+    if len(groups) > 3:
+        yield Finding(tone, f"{plural(len(groups), 'group')} in all are {state}.", "/groups", "Groups")
 
 
 def workload_findings(problems: Sequence[Problem]) -> Iterator[Finding]:
-    """Yield the first few problems of each kind of workload, and a count of all if there are more."""
+    """Yield the first few problems and notices of each kind of workload, and a count if there are more."""
+    yield from _of_workloads(faults(problems), "problem")
+    yield from (each._replace(tone="idle") for each in _of_workloads(notices(problems), "notice"))
+
+
+def _of_workloads(problems: Sequence[Problem], noun: str) -> Iterator[Finding]:
     for kind, (subject, tone, page, overview) in _WORKLOADS.items():
         own = [each for each in problems if each.kind == kind]
         for each in own[:_MAX_OF_A_KIND]:
@@ -82,11 +89,10 @@ def workload_findings(problems: Sequence[Problem]) -> Iterator[Finding]:
                 yield Finding("warn", f"The {kind}s {text}.", overview, "Details")
             else:
                 href = url(page, name=each.name) if page else overview
-                shown_tone = "warn" if "dead letter" in text else tone
-                yield Finding(shown_tone, f"{subject} {each.name}: {text}.", href, "Details")
+                yield Finding(tone, f"{subject} {each.name}: {text}.", href, "Details")
         if len(own) > _MAX_OF_A_KIND:
             yield Finding(
-                tone, f"There are {plural(len(own), f'{kind} problem')} in all.", overview, "View all"
+                tone, f"There are {plural(len(own), f'{kind} {noun}')} in all.", overview, "View all"
             )
 
 

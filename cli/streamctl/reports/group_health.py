@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from streamctl.reports.groups import partitions_of
-from streamctl.reports.problems import Lasting, Problem
+from streamctl.reports.problems import Notice, Problem
 from streamctl.text import counted, seconds_text
 from streamkeep import AtTime, CommittedOffset, StreamkeepError, TopicPartition
 from streamkeep_common.errors import AuthorizationFailedError, UnknownGroupError
@@ -23,6 +23,8 @@ BEHIND_MS = 60_000
 STUCK_MS = 60_000
 """A group that is behind is stuck once a member has been busy, or nothing was committed, for this long."""
 SAMPLE_INTERVAL_S = 1.0
+NEVER_COMMITTED = "has never committed an offset"
+"""The obstacle of a group whose lag may mean nothing, because some consumers keep their own positions."""
 
 _SINK_GROUPS = "connect."
 """The prefix of the groups of sinks, which may collect records for minutes and report their own stalls."""
@@ -42,7 +44,7 @@ class Lag(NamedTuple):
 
 
 async def group_problems(cluster: Cluster) -> list[Problem]:
-    """Return a problem for each consumer group that is over a minute behind, and is stuck or loses ground.
+    """Return the consumer groups that are over a minute behind, and are stuck or lose ground.
 
     Empty groups are skipped, because they may be stopped on purpose. If any group is behind, this takes an
     extra second to sample the lag again.
@@ -115,22 +117,24 @@ def obstacle_of(info: GroupInfo, commits: Commits, now_ms: int) -> str:
     """Return why a group that is behind counts as stuck, or "" if nothing suggests that it is."""
     if info.group.startswith(_SINK_GROUPS) or info.protocol_type == QUEUE_PROTOCOL_TYPE:
         return ""
+    if not commits:
+        return NEVER_COMMITTED
     if (busy_ms := max((each.processing_ms for each in info.members), default=0)) >= STUCK_MS:
         return f"has a member that has been busy with the same records for {seconds_text(busy_ms / 1_000)}"
-    if not commits:
-        return "has never committed an offset"
     last_ms = max(each.commit_time_ms for each in commits.values())
     is_still = last_ms and now_ms - last_ms >= STUCK_MS
     return f"has committed nothing for {seconds_text((now_ms - last_ms) / 1_000)}" if is_still else ""
 
 
 def falling_behind(before: Mapping[str, Lag], after: Mapping[str, Lag]) -> Iterator[Problem]:
-    """Yield a problem for each group that is behind, and is stuck or has more lag in the second sample."""
+    """Yield a problem for each group that is behind and has more lag in the second sample, and a notice for
+    each other group that is behind and stuck.
+    """
     for name, lag in after.items():
         more, left = lag.records - before.get(name, lag).records, counted(lag.records, "record")
-        if lag.is_behind and lag.obstacle:
-            yield Lasting("group", name, f"{left} behind, and {lag.obstacle}")
-        elif lag.is_behind and more > 0:
-            yield Problem(
-                "group", name, f"{left} behind, growing by {round(more / SAMPLE_INTERVAL_S)} per second"
-            )
+        why = f", and {lag.obstacle}" if lag.obstacle else ""
+        if lag.is_behind and more > 0 and lag.obstacle != NEVER_COMMITTED:
+            growth = f"growing by {round(more / SAMPLE_INTERVAL_S)} per second"
+            yield Problem("group", name, f"{left} behind, {growth}{why}")
+        elif lag.is_behind and lag.obstacle:
+            yield Notice("group", name, f"{left} behind{why}")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from streamctl.reports.balance import imbalances
 from streamctl.reports.group_health import group_problems
-from streamctl.reports.problems import Lasting, Problem
+from streamctl.reports.problems import Lasting, Notice, Problem
 from streamctl.reports.quorum import member_state
 from streamctl.reports.topics import partition_state, required_isr_of
 from streamctl.reports.workloads import workload_problems
@@ -99,7 +99,10 @@ async def broker_loads(cluster: Cluster, broker_ids: Sequence[int]) -> dict[int,
 
 def problems(found: ClusterState) -> list[Problem]:
     """Return the problems of the quorum, brokers and partitions. A replica move is not a problem."""
-    placement = [Lasting(*each) for each in imbalances(found.brokers, found.topics)]
+    placement = [
+        (Notice if kind == "balance" else Lasting)(kind, name, text)
+        for kind, name, text in imbalances(found.brokers, found.topics)
+    ]
     return [*_of_quorum(found.quorum), *_of_brokers(found), *_of_partitions(found.topics), *placement]
 
 

@@ -22,14 +22,18 @@ class Lasting(Problem):
     """A problem that stays until somebody acts, so that there is no use in waiting for it to end."""
 
 
+@dataclass(frozen=True, slots=True)
+class Notice(Lasting):
+    """Something that is worth listing, but is normal in a working cluster, and so leaves it healthy."""
+
+
 def faults(found: Sequence[Problem]) -> list[Problem]:
-    """Return the problems that make a cluster unhealthy. An uneven cluster works, and is only reported."""
-    return [each for each in found if each.kind != "balance"]
+    """Return the problems that make a cluster unhealthy."""
+    return [each for each in found if not isinstance(each, Notice)]
 
 
 def notices(found: Sequence[Problem]) -> list[Problem]:
-    """Return what is worth knowing, but leaves a cluster healthy: that it is uneven."""
-    return [each for each in found if each.kind == "balance"]
+    return [each for each in found if isinstance(each, Notice)]
 
 
 def passing(found: Sequence[Problem]) -> list[Problem]:

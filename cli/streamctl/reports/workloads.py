@@ -8,7 +8,7 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from streamctl.reports.mirrors import findings
-from streamctl.reports.problems import Lasting, Problem
+from streamctl.reports.problems import Lasting, Notice, Problem
 from streamctl.reports.queues import list_queues
 from streamctl.text import counted, seconds_text
 from streamkeep import StreamkeepError, TopicPartition
@@ -104,28 +104,31 @@ def of_connector(connector: ConnectorStatus) -> Iterator[Problem]:
         yield Lasting("connector", connector.name, ": ".join(filter(None, (connector.state, why))))
     if connector.rejected:
         letters, topic = counted(connector.rejected, "dead letter"), connector.entry.definition.dead_letters
-        yield Lasting("connector", connector.name, f"{letters} in this run, in topic {topic}")
+        yield Notice("connector", connector.name, f"{letters} in this run, in topic {topic}")
 
 
 def of_queue(info: QueueInfo) -> Iterator[Problem]:
     if info.dead:
         letters = counted(info.dead, "dead letter")
-        yield Lasting("queue", info.queue, f"{letters} in topic {info.definition.dead_letters}")
+        yield Notice("queue", info.queue, f"{letters} in topic {info.definition.dead_letters}")
     if info.problems:
         yield Lasting("queue", info.queue, info.problems[0])
 
 
 def of_transactions(found: Sequence[OpenTransaction], now_ms: int) -> Iterator[Problem]:
-    """Yield a problem for each topic that a hanging or an old transaction blocks. It names the oldest."""
+    """Yield a problem for each topic that a hanging transaction blocks, and a notice for each other topic
+    that an old one blocks. It names the oldest.
+    """
     oldest: dict[str, OpenTransaction] = {}
-    for each in sorted(found, key=lambda each: each.start_time_ms):
+    for each in sorted(found, key=lambda each: (each.transactional_id is not None, each.start_time_ms)):
         if each.transactional_id is None or now_ms - each.start_time_ms >= BLOCKED_MS:
             oldest.setdefault(each.topic_partition.topic, each)
     for topic, each in sorted(oldest.items()):
         which = "a hanging transaction" if each.transactional_id is None else "the transaction"
         owner = each.transactional_id or f"producer {each.producer_id}"
         age = seconds_text(max(0, now_ms - each.start_time_ms) / 1_000)
-        yield Lasting(
+        finding = Lasting if each.transactional_id is None else Notice
+        yield finding(
             "transaction",
             topic,
             f"blocked for read-committed consumers by {which} of {owner}, open for {age}",

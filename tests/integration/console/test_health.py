@@ -28,9 +28,9 @@ def streamctl(cluster, *words):
     return CliRunner().invoke(cli, [*words, "-b", cluster.bootstrap])
 
 
-def health(cluster, *options):
+def health(cluster, *options, part="problems"):
     result = streamctl(cluster, "cluster", "health", "-o", "json", *options)
-    found = json.loads(result.stdout)["problems"]
+    found = json.loads(result.stdout)[part]
     return result.exit_code, {(each["kind"], each["name"]): each["problem"] for each in found}
 
 
@@ -48,20 +48,33 @@ def test_failed_workloads_are_listed_but_not_waited_for(cluster, monkeypatch):
         producer.transaction() as open_,
     ):
         open_.send("orders", b"{}").result()
-        wait_until(lambda: ("queue", "invoicing") in health(cluster)[1])
-        exit_code, problems = health(cluster)
+        wait_until(lambda: ("queue", "invoicing") in health(cluster, part="notices")[1])
+        (exit_code, problems), (_, notices) = health(cluster), health(cluster, part="notices")
         assert (exit_code, health(cluster, "--wait")[0]) == (10, 0)
-        assert problems.keys() == {
-            ("connector", "idle"),
-            ("mirror", "dr"),
-            ("queue", "invoicing"),
-            ("transaction", "orders"),
-        }
+        assert problems.keys() == {("connector", "idle"), ("mirror", "dr")}
+        assert notices.keys() == {("queue", "invoicing"), ("transaction", "orders")}
         with running_console(cluster.bootstrap) as running:
             page = words(Visitor.by_link(running.console.link.url).get("/"))
-    assert "4 problems need attention" in page
-    for (_, name), problem in problems.items():
+    assert "2 problems need attention" in page
+    for (_, name), problem in (problems | notices).items():
         assert f"{name}: {problem.partition(', open for')[0]}" in page
+
+
+def test_dead_letters_and_open_transactions_are_listed_and_leave_the_cluster_healthy(cluster, monkeypatch):
+    monkeypatch.setattr(workloads, "BLOCKED_MS", 0)
+    fill_queue(cluster.bootstrap, "orders", "invoicing", "nothing to pay")
+    with (
+        blocking.Producer(cluster.bootstrap, transactional_id="slow") as producer,
+        producer.transaction() as open_,
+    ):
+        open_.send("orders", b"{}").result()
+        wait_until(lambda: len(health(cluster, part="notices")[1]) == 2)
+        result = streamctl(cluster, "cluster", "health")
+        with running_console(cluster.bootstrap) as running:
+            page = words(Visitor.by_link(running.console.link.url).get("/"))
+    assert (result.exit_code, result.stdout) == (0, "healthy\n")
+    assert "The cluster is healthy, with 2 notices" in page
+    assert all("dead letter" in each and "blocked" in each for each in (result.stderr, page))
 
 
 @pytest.mark.parametrize("failure", [UnavailableError("gone"), TimeoutError()])
@@ -94,9 +107,10 @@ def test_a_group_that_has_never_committed_is_behind_by_its_oldest_record(cluster
         consumer.subscribe("old")
         next(consumer)
         sentence = "10 records behind, and has never committed an offset"
-        assert health(cluster) == (10, {("group", "new"): sentence})
+        assert health(cluster, part="notices") == (0, {("group", "new"): sentence})
         with running_console(cluster.bootstrap) as running:
             visitor = Visitor.by_link(running.console.link.url)
+            assert "healthy, with 1 notice" in words(visitor.get("/"))
             assert "stuck" in words(visitor.get("/groups"))
             assert sentence in words(visitor.get("/")) and sentence in words(visitor.get("/group?name=new"))
 

@@ -46,6 +46,7 @@ async def overview(visit: Visit) -> Values:
     return {
         "findings": sorted(found, key=lambda each: _SEVERITIES.index(each.tone)),
         "problem_count": sum(each.tone != "idle" for each in found),
+        "notice_count": sum(each.tone == "idle" for each in found),
         "unchecked": unchecked,
         "brokers": sum(not each.fenced for each in snapshot.brokers),
         "topic_count": len(topics),

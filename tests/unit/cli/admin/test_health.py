@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from streamctl.reports.group_diagnosis import causes
-from streamctl.reports.group_health import STUCK_MS, obstacle_of
+from streamctl.reports.group_health import NEVER_COMMITTED, STUCK_MS, Lag, falling_behind, obstacle_of
 from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState, problems
-from streamctl.reports.problems import Problem
+from streamctl.reports.problems import Problem, faults, notices, passing
 from streamkeep import CommittedOffset
 from streamkeep.errors import UnavailableError
 from streamkeep_proto.v1 import raft_pb2
@@ -61,6 +61,16 @@ def test_everything_that_ails_it_is_named() -> None:
     alone = PartitionInfo(partition=4, leader=1, replicas=[1, 2], isr=[1])
     assert found(alone) == [Problem("partition", "t:4", "under min ISR")]
     assert found(PartitionInfo(partition=5, replicas=[1, 2]))[0].problem.startswith("no leader")
+
+
+def test_a_stuck_group_is_a_problem_only_if_it_has_commits_and_its_lag_grows():
+    def judged(obstacle, growth):
+        before, after = ({"g": Lag(5 + more, is_behind=True, obstacle=obstacle)} for more in (0, growth))
+        listed = list(falling_behind(before, after))
+        return len(faults(listed)), len(passing(listed)), len(notices(listed))
+
+    assert judged(NEVER_COMMITTED, 0) == judged(NEVER_COMMITTED, 9) == judged("is busy", 0) == (0, 0, 1)
+    assert judged("is busy", 9) == judged("", 9) == (1, 1, 0)
 
 
 def test_a_kafka_client_that_has_stopped_committing_is_stuck_and_is_named():
