@@ -51,6 +51,17 @@ class TextUses:
         except RecursionError:
             return self.is_mentioned(sql)
 
+    def is_compared_with_string(self, database: duckdb.DuckDBPyConnection, sql: str) -> bool:
+        """Return whether the statement compares the column with a string that has no cast."""
+        try:
+            nodes = list(nodes_of(parse_tree(database, _query_of(sql))))
+            while self._add_aliases(nodes):
+                pass
+            compared = (operands_of(it) for it in nodes if str(it.get("type")).startswith("COMPARE_"))
+            return any(any(map(_is_string, each)) and any(map(self._has_text, each)) for each in compared)
+        except RecursionError:
+            return self.is_mentioned(sql)
+
     def is_mentioned(self, sql: str) -> bool:
         return any(re.search(rf"(?<!\w){re.escape(name)}(?!\w)", sql, re.IGNORECASE) for name in self._names)
 
@@ -135,6 +146,10 @@ def operands_of(node: Node) -> list[Node]:
     named = [node.get(each) for each in ("left", "right", "input", "lower", "upper", "child")]
     arguments = [each["expression"] for each in node.get("arguments", ())]
     return [*filter(None, named), *node.get("children", ()), *arguments]
+
+
+def _is_string(expression: Node) -> bool:
+    return bool((expression.get("literal") or {}).get("kind") == "STRING")
 
 
 def _is_typed(expression: Node) -> bool:

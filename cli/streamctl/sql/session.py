@@ -212,6 +212,15 @@ class Session:
             for uses, notice in self._current_text_uses():
                 if uses.is_compared(parser, self._statement):
                     self._warn(notice)
+            for table in self._in_views.values():
+                for name, details in fields_of(table).items():
+                    is_base64 = details.type.kind == "binary" and details.as_text and name != "_key"
+                    uses = TextUses(name, is_code=False)
+                    if is_base64 and uses.is_compared_with_string(parser, self._statement):
+                        self._warnings.append(
+                            f"The query compares the bytes of {name} with a string, which is not read as "
+                            "base64. Write from_base64('...') for base64, or encode('...') for text."
+                        )
 
     def _current_text_uses(self) -> Iterator[tuple[TextUses, Notice]]:
         for topic, table in self._in_views.items():

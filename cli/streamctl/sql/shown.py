@@ -124,6 +124,8 @@ def _text_operands(node: Node) -> list[Node]:
     if name in ("||", "concat", "concat_ws"):
         has_string = any((each.get("literal") or {}).get("kind") == "STRING" for each in operands)
         return operands if has_string else []
+    if name == "contains" and operands and '"' in str((operands[-1].get("literal") or {}).get("text", "")):
+        return operands[:1]  # It looks for JSON text, and not for an item of a list.
     return operands[:1] if name == "string_agg" or _READS_JSON.fullmatch(name) else []
 
 

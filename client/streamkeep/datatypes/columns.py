@@ -104,6 +104,8 @@ class Conversion:
             return partial(_decimal, context, size[1], takes_text=self.origin != "inferred")
         if kind.startswith(("date", "time", "local_timestamp")):
             return partial(self._time, kind.removesuffix("_ns"), 1 if kind.endswith("_ns") else 1_000)
+        if kind == "uuid" and self.origin == "inferred":
+            return _exact_uuid
         return (_DECLARED if is_declared else _EXACT)[kind]
 
     def _nested(self, column_type: ColumnType, path: str) -> Converter:
@@ -253,6 +255,15 @@ def _decimal(context: Context, scale: int, value: Any, *, takes_text: bool) -> D
 
 def _boolean_key(key: Any) -> Any:
     return _checked({"true": True, "false": False}.get(key, key), bool)
+
+
+def _exact_uuid(value: Any) -> bytes:
+    """Refuse other spellings of a UUID, which would make different texts equal."""
+    if not isinstance(value, str):
+        return _uuid(value)
+    if str(parsed := UUID(value)) != value:
+        raise ValueError("not a UUID in lower case")
+    return parsed.bytes
 
 
 def _uuid(value: Any) -> bytes:

@@ -168,6 +168,8 @@ class Shape:
             return "numbers", None
         if kinds - {"infinite time"} and kinds <= _TIMES | {"other time"}:
             return "times", self._time_type(kinds)
+        if kinds & _TIMES and kinds <= _TIMES | _NUMBERS:  # Some times are counts since 1970.
+            return "times", None
         return None
 
     def text_parts(self, column_type: ColumnType, name: str) -> Iterator[tuple[str, Shape]]:

@@ -20,7 +20,7 @@ from streamkeep.datatypes.declarations import NULL, TEXT, ColumnType, parse_type
 from streamkeep.datatypes.inference import MAX_MEMBERS, Shape
 from streamkeep.datatypes.values import encode
 from streamkeep.tables.formats import Formats
-from streamkeep.tables.notices import Lookalike, lookalikes
+from streamkeep.tables.notices import Lookalike, Notice, lookalikes
 from streamkeep_common.client_log import get_logger
 
 _logger = get_logger(__name__)
@@ -60,6 +60,7 @@ class Columns:
     schema: pa.Schema
     fields: Mapping[str, Field]
     key: Field
+    value: Field
     formats: Formats
 
     def with_text(self, names: Collection[str]) -> Columns:
@@ -84,6 +85,8 @@ class Sample:
             raise ValueError(f"columns: _value must be text or binary, not {str(self._value_type)!r}")
         self._formats = formats or Formats()
         self._values, self._keys = Shape(is_basic=self._formats.is_basic), Shape(depth=1)
+        self._texts = Shape(is_basic=True)
+        """The shape of the values' whole texts, which may be bare numbers or times."""
         self._untyped_keys: ColumnType | None = None
         """TEXT or BINARY, once the sample has a key without a schema."""
 
@@ -96,8 +99,8 @@ class Sample:
         for value in filter(None, values):
             # A read reports what cannot be decoded, with its offset.
             with suppress(*CONVERSION_ERRORS):
-                if self._value_type is None and not _is_utf8(self._formats.value_bytes(value) or b""):
-                    self._value_type = BINARY
+                if self._value_type != BINARY:
+                    self._add_text(self._formats.value_bytes(value) or b"")
                 column_type, fields = self._formats.fields(value)
                 objects.append(fields)
                 schemas[id(column_type)] = column_type
@@ -107,6 +110,19 @@ class Sample:
         has_writer_types = not self._formats.is_basic and id(None) in schemas
         published = {id(each): each for each in map(published_types, headers if has_writer_types else ())}
         self._values.add_objects(objects, filter(None, published.values()))
+
+    def _add_text(self, value: bytes) -> None:
+        if _is_utf8(value):
+            self._texts.add([value.decode()])
+        else:
+            self._value_type = self._value_type or BINARY
+
+    def _value_field(self) -> Field:
+        found = []
+        if self._value_type != BINARY and (holds := self._texts.text_holds()):
+            problem = f"'_value' holds {holds[0]} but is text, so it is compared letter by letter"
+            found.append(Lookalike("_value", Notice(f"{problem}; cast it first"), holds[0] == "integers"))
+        return Field("_value", self._value_type or TEXT, "inferred", tuple(found))
 
     def _add_keys(self, keys: Iterable[bytes]) -> None:
         values: list[Any] = []
@@ -164,7 +180,7 @@ class Sample:
             | dict(zip(RECORD_COLUMNS, record_types, strict=True))
         )
         metadata = _pandas_metadata({**fields, "_key": key})
-        return Columns(schema.with_metadata(metadata), fields, key, self._formats)
+        return Columns(schema.with_metadata(metadata), fields, key, self._value_field(), self._formats)
 
 
 def _field(name: str, shape: Shape, column_type: ColumnType) -> Field:

@@ -355,8 +355,8 @@ def _create_view(
 
 
 def fields_of(table: TopicTable) -> dict[str, Field]:
-    """Return what is known of the table's fields and its key, by column name."""
-    return {**table._columns.fields, "_key": table._columns.key}
+    """Return what is known of the table's fields, its key and its value, by column name."""
+    return {**table._columns.fields, "_key": table._columns.key, "_value": table._columns.value}
 
 
 def with_text(table: TopicTable, names: Collection[str]) -> TopicTable:

@@ -124,6 +124,14 @@ def test_a_terminal_shows_progress_and_ctrl_c_cancels(streamctl: Streamctl, monk
     assert list(streamctl.home.glob("streamctl-sql-*")) == []
 
 
+def test_a_console_query_reads_times_and_objects_as_the_command_does(streamctl, spill) -> None:
+    streamctl("topic", "create", "sql_stored", "--partitions", "1")
+    streamctl.produce("sql_stored", b'{"t": "2024-03-25T10:00:00+02:00", "s": {"x": 1}}\n')
+    query = "select t, s::varchar, json_exists(s, '$.y') from (from sql_stored)"
+    result = asyncio.run(run_query(query, streamctl.bootstrap, {}))
+    assert result.rows == [["2024-03-25T10:00:00+02:00", '{"x":1}', "false"]]
+
+
 async def test_a_console_query_returns_text_up_to_the_row_limit(streamctl, spill) -> None:
     query = "select 73314510714175489 + n as id, null::text as x from sql_numbers order by n"
     result = await run_query(query, streamctl.bootstrap, {}, max_rows=2)

@@ -127,6 +127,7 @@ def test_a_query_that_takes_fields_for_text_has_the_answer_of_the_basic_types(se
         "select s->>'at', s->'at', json_keys(s), json_exists(s, '$.x') from TOPIC",
         "select t || '!', concat(l, '!') from TOPIC",
         "select t[1:10] from TOPIC",
+        """select count(*) from TOPIC where contains(l, '"a"')""",
         "select j.key from TOPIC o, json_each(o.s) j order by j.key",
         "select string_agg(t, ',') from TOPIC",
         "select s->>'at', count(*) from TOPIC where n = 1 group by all",
@@ -149,6 +150,18 @@ def test_ordering_formatted_numbers_gives_a_warning(session_of, number):
     session, run = session_of([json.dumps({"p": each}).encode() for each in (number, "900")])
     run("select max(p) from TOPIC")
     assert "'p' holds numbers but is text" in session.warnings()[0]
+
+
+@pytest.mark.parametrize(
+    ("column", "values"),
+    [("_value", [b"9", b"100"]), ("t", [b'{"t": 1711353600000}', b'{"t": "2020-03-25T08:00:00Z"}'])],
+)
+def test_ordering_bare_numbers_or_a_mixture_of_times_gives_a_warning(session_of, column, values):
+    session, run = session_of(values)
+    run("from TOPIC order by _offset")
+    assert not session.warnings()
+    run(f"select max({column}) from TOPIC")
+    assert "letter by letter" in session.warnings()[0]
 
 
 def test_a_csv_file_has_its_own_name(session_of, tmp_path):
@@ -177,6 +190,21 @@ def test_a_value_that_the_inferred_time_does_not_hold_makes_the_column_text_with
     )
     assert run("select max(d) from TOPIC") == [("soon",)]
     assert "offset 550" in session.warnings()[0] and "letter by letter" in session.warnings()[1]
+
+
+def test_another_spelling_of_an_inferred_uuid_stays_another_value(session_of):
+    text = b"0f8fad5b-d9cb-469f-a165-70867728950e"
+    session, run = session_of([b'{"u": "%b"}' % (text.upper() if n == 550 else text) for n in range(1_100)])
+    assert run("select count(distinct u) from TOPIC") == [("2",)]
+    assert "offset 550" in session.warnings()[0]
+
+
+def test_comparing_bytes_with_a_string_gives_a_warning(registry, session_of):
+    session, run = session_of([avro(registry, record(b="bytes"), {"b": b"ab"})])
+    assert run("select count(*) from TOPIC where b = from_base64('YWI=')") == [("1",)]
+    assert not session.warnings()
+    run("select count(*) from TOPIC where b in ('YWI=')")
+    assert "from_base64" in session.warnings()[0]
 
 
 def test_a_query_that_stops_early_still_names_the_fields_that_it_left_out(session_of):
