@@ -8,6 +8,7 @@ import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from functools import cache
+from operator import is_
 from types import GenericAlias
 from typing import Any, get_args, get_origin
 
@@ -18,6 +19,8 @@ from streamkeep.serializers import Serializer
 JSON_ERRORS = (TypeError, ValueError, OverflowError, RecursionError, msgspec.MsgspecError)
 """The exceptions that JSON encoding or decoding raises for a value that does not match its type."""
 
+_SCALARS = frozenset({int, float, str, bytes, bool, type(None)})
+_WIDE_BYTES = 8
 _CONTAINERS = (Counter, OrderedDict, defaultdict, deque)
 
 
@@ -36,6 +39,27 @@ def without_numpy(value: Any) -> Any:
     if numpy is None or not isinstance(value, numpy.generic) or value.dtype.kind not in "biufU":
         return value
     return float(value) if value.dtype.kind == "f" else value.item()
+
+
+def widened(value: Any, depth: int = 3) -> Any:
+    """Return a value in which NumPy's short integers and floats have 64 bits, also within `depth` levels of
+    dicts, lists and tuples. A sum of them then equals that of the Python numbers that a topic would deliver,
+    and they keep NumPy's methods. A value that has none is returned as it is.
+    """
+    kind = type(value)
+    if kind in _SCALARS or (numpy := sys.modules.get("numpy")) is None:
+        return value
+    if kind in (dict, list, tuple):
+        parts = value.values() if kind is dict else value
+        if not depth or _SCALARS.issuperset(map(type, parts)):
+            return value
+        wide = [widened(each, depth - 1) for each in parts]
+        if all(map(is_, wide, parts)):
+            return value
+        return dict(zip(value, wide, strict=True)) if kind is dict else kind(wide)
+    if isinstance(value, numpy.number) and value.dtype.kind in "iuf" and value.itemsize < _WIDE_BYTES:
+        return numpy.float64(value) if value.dtype.kind == "f" else numpy.int64(value)
+    return value
 
 
 def is_supported(kind: Any) -> bool:

@@ -158,6 +158,62 @@ def test_a_lookup_key_of_another_type_fails_the_record(key, wrong, by_foreign_ke
         test.send("in", 1, key="k")
 
 
+@pytest.mark.parametrize("number", [numpy.int8(100), numpy.uint8(200), numpy.float32(0.1)])
+@pytest.mark.parametrize("repartitions", [False, True])
+def test_a_fold_of_short_numpy_numbers_neither_wraps_around_nor_rounds(number, repartitions):
+    app = App("a")
+    bare = stream(app).map(lambda _: number)
+    nested = bare.map(lambda each: {"n": [each]})
+    if repartitions:
+        bare, nested = bare.key_by(lambda _: "k"), nested.key_by(lambda _: "k")
+    bare.fold(int, lambda state, each: state + each, name="bare").to("bare")
+    nested.fold(int, lambda state, each: state + each["n"][0], name="nested").to("nested")
+    with app.test() as test:
+        for _ in range(3):
+            test.send("in", 1, key="k")
+        assert test.read("bare")[-1] == test.read("nested")[-1] == ("k", 3 * number.item())
+
+
+def test_a_fold_can_call_the_methods_of_numpy_numbers():
+    app = App("a")
+    stream(app).map(numpy.int8).fold(int, lambda state, number: state + number.item()).to("out")
+    with app.test() as test:
+        test.send("in", 7, key="k")
+        assert test.read("out") == [("k", 7)]
+
+
+@pytest.mark.parametrize("function", [coroutine, async_generator])
+def test_a_record_fails_if_the_start_of_a_fold_would_never_run(function):
+    app = App("a")
+    stream(app).fold(lambda: function(), lambda _state, value: value).to("out")  # noqa: PLW0108
+    with app.test() as test, pytest.raises(ProcessingError, match="never run"):
+        test.send("in", 1, key="k")
+
+
+@pytest.mark.parametrize("partitions", [1, 3])
+def test_a_row_whose_foreign_key_merge_fails_has_no_result_until_it_changes(partitions):
+    app = App("a", errors="dead")
+    rows, divisors = app.table("rows", key=str, value=dict), app.table("divisors", key=str, value=int)
+    joined = rows.left_join(divisors, lambda row, by: row["n"] // by, on=lambda row: row["by"])
+    joined.to("out")
+    with app.test(partitions=partitions) as test:
+        test.send("divisors", 2, key="x")
+        for topic, key, value, expected in [
+            ("rows", "k", {"n": 8, "by": "x"}, 4),
+            ("divisors", "x", 0, None),
+            ("divisors", "x", 4, 2),
+            ("rows", "k", {"n": "text", "by": "x"}, None),
+            ("rows", "k", {"n": 12, "by": "x"}, 3),
+            ("rows", "k", {"n": 12, "by": "missing"}, None),
+            ("divisors", "missing", 1, 12),
+        ]:
+            test.send(topic, value, key=key)
+            test.restart()
+            assert test.read("out")[-1] == ("k", expected)
+            assert joined.get("k") == dict(joined.items()).get("k") == expected
+        assert [key for key, _ in test.read("dead")] == ["k"] * 3
+
+
 @pytest.mark.parametrize("kind", [numpy.float64, numpy.float32, numpy.int64, numpy.int8])
 def test_numpy_numbers_are_numbers(kind):
     app = App("a")

@@ -28,7 +28,7 @@ from streamkeep.streams.engine.joins import Join
 from streamkeep.streams.engine.operator import Operator, StatefulOperator, unreadable_keys
 from streamkeep.streams.engine.state.history import RESERVED
 from streamkeep.streams.engine.step import Step
-from streamkeep.user_functions import UNRUN, unrun_error
+from streamkeep.user_functions import NEEDS_AWAIT, UNRUN, unrun_error
 
 _LENGTH_BYTES = 4
 
@@ -64,6 +64,8 @@ class JoinedRow(Struct, array_like=True, frozen=True):
     right: bytes | None = None
     waiting: bytes | None = None
     """The row's newest value, if its foreign key has changed and the first response has yet to arrive."""
+    failed: bool = False
+    """Whether `merge` has failed for `left` and `right`, so that the row has no result."""
 
 
 _decode_row = msgspec.msgpack.Decoder(JoinedRow).decode
@@ -80,13 +82,16 @@ class ForeignKeyJoin:
     right_value: Codec
 
     def has_result(self, row: JoinedRow) -> bool:
-        return self.join.has_result(row.left, row.right)
+        return not row.failed and self.join.has_result(row.left, row.right)
 
     def result(self, row: JoinedRow) -> Any:
         if row.left is None or not self.has_result(row):
             return None
         right = None if row.right is None else self.right_value.decode(row.right)
-        return self.join.merge(self.left_value.decode(row.left), right)
+        result = self.join.merge(self.left_value.decode(row.left), right)
+        if isinstance(result, NEEDS_AWAIT):
+            raise unrun_error(result)
+        return result
 
     def stored_result(self, data: bytes) -> Any:
         return self.result(_decode_row(data))
@@ -205,28 +210,39 @@ class Results(StatefulOperator):
         keys = [each.key for each in batch.values] if side == 0 else batch.keys
         self.placement.check_records(keys, side)
         update = _changed if side == 0 else _answered
-        indexes, rows = [], []
+        indexes: list[int] = []
+        values = []
         for index, (key, message) in enumerate(zip(keys, batch.values, strict=True)):
             before = self.store.get(key) or JoinedRow()
             if (row := update(before, message)) is before:
                 continue
+            if row.waiting is None:
+                try:
+                    value = self._config.result(row)
+                except Exception as error:
+                    self.fail(self._with_left_row(batch.take([index]), side, row), 0, error)
+                    row, value = replace(row, failed=True), None
+                if self._config.has_result(row) or self._config.has_result(before):
+                    indexes.append(index)
+                    values.append(value)
             self.store.put(key, None if row.left is None and row.waiting is None else row)
-            if row.waiting is None and (self._config.has_result(row) or self._config.has_result(before)):
-                indexes.append(index)
-                rows.append(row)
         batch = batch.take(indexes)
-        if side == 1:  # The dead letter of a failed result should have the left row, not a response.
-            decoded = list(map(self.step.key.decode, batch.keys))
-            batch = replace(batch, keys=decoded, values=[row.left for row in rows], origin=None)
-        batch, values = self.call(self._config.result, batch, rows)
+        if side == 1:
+            batch = replace(batch, keys=list(map(self.step.key.decode, batch.keys)), origin=None)
         self.emit(batch.with_values(values))
+
+    def _with_left_row(self, record: Columns, side: int, row: JoinedRow) -> Columns:
+        """Return the record for the dead letter of a failed result, which is the left row, not a response."""
+        if side == 0:
+            return record
+        return replace(record, keys=[self.step.key.decode(record.keys[0])], values=[row.left], origin=None)
 
 
 def _changed(row: JoinedRow, change: Change) -> JoinedRow:
     if change.new is None:
         return JoinedRow(None, change.left)
     if change.new != row.foreign_key or row.waiting is not None:
-        return JoinedRow(change.new, row.left, row.right, waiting=change.left)
+        return JoinedRow(change.new, row.left, row.right, waiting=change.left, failed=row.failed)
     return JoinedRow(change.new, change.left, row.right)
 
 

@@ -18,7 +18,7 @@ from streamkeep.streams.engine.columns import Columns, picker
 from streamkeep.streams.engine.state.snapshots import snapshot
 from streamkeep.streams.errors import ProcessingError
 from streamkeep.streams.exact import UnstorableValueError
-from streamkeep.streams.json_types import without_numpy
+from streamkeep.streams.json_types import widened, without_numpy
 from streamkeep.streams.options import Options
 from streamkeep.streams.windows import WindowSpec
 from streamkeep.user_functions import UNRUN, check_function, unrun_error
@@ -136,7 +136,7 @@ class FoldReducer(Reducer):
     def add(self, state: Any, batch: Columns, indexes: Sequence[int], fail: Fail) -> Any:
         for index in indexes:
             try:
-                added = self._add(self._start() if state is None else state, batch.values[index])
+                added = self._add(self._started() if state is None else state, widened(batch.values[index]))
                 if type(added) is CoroutineType:
                     raise unrun_error(added)
                 state = added
@@ -144,10 +144,15 @@ class FoldReducer(Reducer):
                 fail(batch, index, error)
         return state
 
+    def _started(self) -> Any:
+        if isinstance(state := self._start(), UNRUN):
+            raise unrun_error(state)
+        return state
+
     def merge(self, state: Any, other: Any) -> Any:
         assert self._merge is not None, "the planner must not merge states of a fold without merge="
         try:
-            return self._merge(self._start() if state is None else state, other)
+            return self._merge(self._started() if state is None else state, other)
         except Exception as error:
             raise ProcessingError(
                 f"two partial aggregates of one key cannot be merged: {type(error).__name__}: {error}",
