@@ -37,6 +37,11 @@ class UnfinishedTransactions:
     def of(self, transactional_id: str) -> Unfinished:
         return self._by_id.get(transactional_id, Unfinished())
 
+    def last_open(self, *, besides: str) -> int:
+        """Return the serial number of the newest open transaction of any other id, or -1."""
+        with self._lock:
+            return max((each.open for name, each in self._by_id.items() if name != besides), default=-1)
+
     def began(self, transactional_id: str) -> None:
         """Record that a transaction has begun, which aborts one that an earlier producer has left open."""
         self._set(transactional_id, Unfinished(max(self.of(transactional_id)), next_serial()))

@@ -362,3 +362,21 @@ def test_an_abort_under_another_transactional_id_causes_one_warning(aborts, warn
 
     play(story)
     assert caplog.text.count("transaction(consumer)") == warnings
+
+
+@pytest.mark.parametrize("links", [False, True])
+@pytest.mark.parametrize(("abandons", "warnings"), [(True, 1), (False, 0)])
+def test_a_transaction_left_open_under_another_id_causes_one_warning(abandons, warnings, links, caplog):
+    async def story(stage):
+        await stage.fill(2)
+        consumer = await stage.member()
+        for number in range(2):
+            await anext(consumer)
+            producer = await stage.producer(f"id-{number}")
+            transaction = await producer.begin_transaction(consumer if links else None)
+            if number or not abandons:
+                transaction.commit_offsets(consumer)
+                await transaction.commit()
+
+    play(story)
+    assert caplog.text.count("has not ended it") == warnings

@@ -56,6 +56,8 @@ class Uncommitted:
         """The error that the next transaction must abort with, because an earlier abort failed to rewind the
         consumer. Otherwise None.
         """
+        self.transactional_id: str | None = None
+        """The id of the producer whose transaction has named the consumer most recently."""
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
 

@@ -25,6 +25,11 @@ _UNRELATED_ABORT = (
     "are now being committed. If they were its input, their results are lost. Pass the consumer to "
     "transaction(consumer), so that every abort rewinds it"
 )
+_UNRELATED_OPEN = (
+    "another producer of this process began a transaction after this consumer had returned records that are "
+    "now being committed, and has not ended it. If they were its input and it never commits, their results "
+    "are lost. Pass the consumer to transaction(consumer), and close a producer before you replace it"
+)
 
 
 class TransactionJobs(ABC):
@@ -89,9 +94,22 @@ class NamedConsumers:
             uncommitted, unfinished = consumer.commits.uncommitted, UNFINISHED.of(self._id)
             if not uncommitted.is_stranded:  # Records whose transaction never began may be tried again.
                 uncommitted.missed_abort(unfinished.aborted if is_late else max(unfinished))
+            rival = self._rival(uncommitted.transactional_id, is_late=is_late)
             if is_late and uncommitted.missed is None and uncommitted.were_read_before(UNFINISHED.last_abort):
                 consumer.warn_once(_UNRELATED_ABORT)
+            elif uncommitted.missed is None and uncommitted.were_read_before(rival):
+                consumer.warn_once(_UNRELATED_OPEN)
+        if consumer.commits is not None:
+            consumer.commits.uncommitted.transactional_id = self._id
         self._consumers[consumer] = None
+
+    def _rival(self, previous: str | None, *, is_late: bool) -> int:
+        """Return the serial number of another id's open transaction that may have a consumer's records, or
+        -1. `previous` is the id that has named that consumer last.
+        """
+        if is_late:
+            return UNFINISHED.last_open(besides=self._id)
+        return UNFINISHED.of(previous).open if previous and previous != self._id else -1
 
     def committed(self) -> None:
         UNFINISHED.committed(self._id)
