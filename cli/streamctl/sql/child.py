@@ -52,11 +52,8 @@ class Query:
             failure = error if isinstance(error, CommandError) else as_command_error(error)
             return Failure(failure.message[:_MAX_ERROR_CHARACTERS], failure.exit_code)
 
-    def _run(self) -> QueryResult:
-        """Run the query and return its first rows.
-
-        The client and the session are not closed, because the process exits as soon as it has replied.
-        """
+    def _open_session(self) -> Session:
+        """Connect to the cluster. Nothing is closed, because the process exits as soon as it has replied."""
         from streamctl.sql.session import Options, Session
 
         request, security = self._request, ClientSecurity.from_options(self._request.security)
@@ -77,7 +74,12 @@ class Query:
             is_restricted=True,
             shows_stored_text=True,
         )
-        self._session = Session(client, topics, options)
+        return Session(client, topics, options)
+
+    def _run(self) -> QueryResult:
+        """Run the query and return its first rows."""
+        request = self._request
+        self._session = self._open_session()
         result = next(self._session.run(request.sql))
         rows: list[list[str | None]] = []
         size_bytes, notes = 0, []

@@ -102,11 +102,10 @@ class QueueMember:
         self._request = _join_request(queue, definition, options)
         self._session = MemberSession(client, self._request, self, extension=self)
         self._writer = LetterWriter(client, queue, definition.dead_letters)
-        self._settlements = Settlements()
+        self._settlements, self._window = Settlements(), ByteWindow()
         self._demand = Demand(client.clock.monotonic())
         self._held: dict[AnyJob, None] = {}
         self._unstarted: deque[AnyJob] = deque()
-        self._window = ByteWindow()
         self._lingering: set[AnyJob] = set()
         """The jobs that the worker no longer holds, but whose handlers still occupy a slot."""
         self._outcomes: Counter[Status] = Counter()
@@ -117,8 +116,7 @@ class QueueMember:
         self._idle: deque[asyncio.Future[None]] = deque()
         self._changed = asyncio.Event()
         self._maintaining: asyncio.Task[None] | None = None
-        self._is_leaving = False
-        self._expires_s = NEVER
+        self._is_leaving, self._expires_s = False, NEVER
         self._sent: queues_pb2.QueueRequest | None = None
         """The limits last sent to the broker, or None before the stream's first request."""
         self._logs = (0, 0)
