@@ -492,7 +492,7 @@ class Table(Generic[K, V]):
     def _derive(self, action: str, function: Callable[[V], Any], codec: Codec) -> Table[K, Any]:
         convert, step = skipping_none(function), self._step
         if not self._everywhere:
-            step = self._graph.stateless(step, action, stateless.Map, convert, value=codec, is_table=True)
+            step = self._graph.stateless(step, action, stateless.MapRows, convert, value=codec, is_table=True)
 
         def read(fetch: Fetch, key: bytes) -> Any:
             return _ran(convert(self._read(fetch, key)))

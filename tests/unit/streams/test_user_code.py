@@ -214,6 +214,34 @@ def test_a_row_whose_foreign_key_merge_fails_has_no_result_until_it_changes(part
         assert [key for key, _ in test.read("dead")] == ["k"] * 3
 
 
+def twelfth(number):
+    return coroutine() if number < 0 else 12 // number
+
+
+@pytest.mark.parametrize("bad", [0, -1])
+@pytest.mark.parametrize(
+    "derive",
+    [
+        lambda rows, _: rows.map(twelfth),
+        lambda rows, _: rows.filter(twelfth).map(twelfth),
+        lambda rows, other: rows.join(other, lambda row, _: twelfth(row)),
+        lambda rows, other: other.left_join(rows, lambda _, row: row if row is None else twelfth(row)),
+        lambda rows, other: rows.join(other, lambda row, _: twelfth(row), on=lambda row: row and "k"),
+    ],
+)
+def test_a_table_update_whose_function_fails_leaves_no_outdated_row(derive, bad):
+    app = App("a", errors="dead")
+    derived = derive(app.table("rows", key=str, value=int), app.table("other", key=str, value=int))
+    derived.to("out")
+    with app.test(partitions=2) as test:
+        test.send("other", 1, key="k")
+        for value, expected in [(2, 6), (bad, None), (3, 4)]:
+            test.send("rows", value, key="k")
+            test.restart()
+            assert test.read("out")[-1] == ("k", expected)
+        assert [key for key, _ in test.read("dead")] == ["k"]
+
+
 @pytest.mark.parametrize("kind", [numpy.float64, numpy.float32, numpy.int64, numpy.int8])
 def test_numpy_numbers_are_numbers(kind):
     app = App("a")

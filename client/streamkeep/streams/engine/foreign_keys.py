@@ -107,7 +107,13 @@ class ForeignKeys(StatefulOperator):
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.encode_keys(batch)
         raw = self.raw_values(batch, 0) or [None] * len(batch)
-        batch, changes = self.apply(self._change, batch, keys, batch.values, raw)
+        changes = []
+        for index, (key, value, data) in enumerate(zip(keys, batch.values, raw, strict=True)):
+            try:
+                changes.append(self._change(key, value, data))
+            except Exception as error:
+                self.fail(batch, index, error)
+                changes.append(self._change(key, None, None))
         self.emit(batch.with_values(changes))
 
     def _change(self, key: bytes, value: Any, raw: bytes | None) -> Change:

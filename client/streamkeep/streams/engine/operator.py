@@ -107,14 +107,22 @@ class Operator:
         """Like `apply`, for a user's function. A record also fails if its result is a coroutine."""
         return self.without_unrun(*self.apply(function, batch, *columns))
 
+    def call_for_rows(self, function: Callable[[Any], Any], batch: Columns, values: Sequence[Any]) -> Columns:
+        """Like `call`, for the updates of a table. Return the batch with the results as its values. A record
+        that fails deletes its key, because the key's previous result no longer holds.
+        """
+        results, errors = map_column(function, values)
+        errors |= _unrun_errors(results, NEEDS_AWAIT)
+        for index in sorted(errors):
+            self.fail(batch, index, errors[index])
+            results[index] = None
+        return batch.with_values(results)
+
     def without_unrun(
         self, batch: Columns, results: list[Any], unrun: tuple[type, ...] = NEEDS_AWAIT
     ) -> tuple[Columns, list[Any]]:
         """Fail the records whose results have one of the types `unrun`, and return the others."""
-        if not (wrong := {kind for kind in set(map(type, results)) if issubclass(kind, unrun)}):
-            return batch, results
-        errors = {index: unrun_error(each) for index, each in enumerate(results) if type(each) in wrong}
-        return self.without_failed(batch, results, errors)
+        return self.without_failed(batch, results, _unrun_errors(results, unrun))
 
     def without_oversized(
         self, batch: Columns, keys: list[Any], overhead: int = 0
@@ -258,6 +266,12 @@ class StatefulOperator(Operator):
 
     def resume(self) -> None:
         """Rebuild in-memory structures after the store and the event time have been restored."""
+
+
+def _unrun_errors(results: Sequence[Any], unrun: tuple[type, ...]) -> dict[int, Exception]:
+    if not (wrong := {kind for kind in set(map(type, results)) if issubclass(kind, unrun)}):
+        return {}
+    return {index: unrun_error(each) for index, each in enumerate(results) if type(each) in wrong}
 
 
 def unreadable_keys(codec: Codec, keys: Sequence[bytes | None]) -> dict[int, Exception]:

@@ -38,6 +38,13 @@ class Map(Operator):
         self.emit(batch.with_values(values))
 
 
+class MapRows(Operator):
+    """Implements `map` and `filter` of a table."""
+
+    def receive(self, batch: Columns, _side: int) -> None:
+        self.emit(self.call_for_rows(self.step.config, batch, batch.values))
+
+
 class KeyBy(Operator):
     def receive(self, batch: Columns, _side: int) -> None:
         batch, keys = self.call(self.step.config, batch, batch.values)

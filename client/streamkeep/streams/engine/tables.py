@@ -58,8 +58,7 @@ class TableJoin(StatefulOperator):
         if self.is_looked_up:
             batch = replace(batch, times=times, watermarks=batch.watermarks or batch.times)
         batch = batch.with_keys(list(map(self.step.key.decode, keys))).take(changed)
-        batch, values = self.call(self._merge, batch, pairs)
-        self.emit(batch.with_values(values))
+        self.emit(self.call_for_rows(self._merge, batch, pairs))
 
     def _result_time(self, key: bytes, time: int, *, is_row: bool) -> int:
         """Return the timestamp for a join result: the later of `time` and the key's newest row timestamp so
