@@ -364,19 +364,52 @@ def test_an_abort_under_another_transactional_id_causes_one_warning(aborts, warn
     assert caplog.text.count("transaction(consumer)") == warnings
 
 
-@pytest.mark.parametrize("links", [False, True])
 @pytest.mark.parametrize(("abandons", "warnings"), [(True, 1), (False, 0)])
-def test_a_transaction_left_open_under_another_id_causes_one_warning(abandons, warnings, links, caplog):
+def test_a_transaction_left_open_under_another_id_causes_one_warning(abandons, warnings, caplog):
     async def story(stage):
         await stage.fill(2)
         consumer = await stage.member()
         for number in range(2):
             await anext(consumer)
             producer = await stage.producer(f"id-{number}")
-            transaction = await producer.begin_transaction(consumer if links else None)
+            transaction = await producer.begin_transaction()
             if number or not abandons:
                 transaction.commit_offsets(consumer)
                 await transaction.commit()
 
     play(story)
     assert caplog.text.count("has not ended it") == warnings
+
+
+@pytest.mark.parametrize("reads_first", [False, True])
+def test_abandoning_a_linked_producer_for_one_with_another_id_loses_no_input(reads_first):
+    async def story(stage):
+        values = await stage.fill(5)
+        consumer = await stage.member(idle_timeout_ms=500)
+        for turn in range(30):
+            producer = await stage.producer(f"id-{turn}", transaction_timeout_ms=5_000)
+            record = await anext(consumer, None) if reads_first else None
+            transaction = await producer.begin_transaction(consumer)
+            if (record := record or await anext(consumer, None)) is None:
+                await transaction.abort()
+                break
+            await transaction.send("out", record.value)
+            if turn not in (0, 4, 5):
+                with suppress(errors.TransactionAbortedError):
+                    await transaction.commit()
+        await asyncio.sleep(30)  # Simulated time, in which the abandoned transactions expire.
+        assert await stage.read() == values
+
+    play(story)
+
+
+@staged()
+async def test_nested_transactions_of_two_producers_can_both_name_the_consumer(stage):
+    values = await stage.fill(3)
+    consumer = await stage.member(idle_timeout_ms=500)
+    outer, inner = await stage.producer("outer"), await stage.producer("inner")
+    async for record in consumer:
+        async with outer.transaction(consumer) as first, inner.transaction(consumer) as second:
+            await first.send("out", record.value)
+            await second.send("out", record.value)
+    assert await stage.read() == sorted(values * 2)

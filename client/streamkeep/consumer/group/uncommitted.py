@@ -9,9 +9,10 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.groups.unfinished import next_serial
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidTransactionStateError, StreamkeepError
@@ -58,6 +59,8 @@ class Uncommitted:
         """
         self.transactional_id: str | None = None
         """The id of the producer whose transaction has named the consumer most recently."""
+        self.named_at: Mapping[TopicPartition, CommittedOffset] = {}
+        """The consumer's uncommitted positions at that moment."""
         self._spans: dict[TopicPartition, Span] = {}
         self._drops: dict[TopicPartition, _Drop] = {}
 

@@ -16,6 +16,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import UnknownTopicError
 
 if TYPE_CHECKING:
+    from streamkeep.consumer.group.uncommitted import Uncommitted
     from streamkeep.consumer.member import Member
     from streamkeep.groups.membership import GroupMember
     from streamkeep_proto.v1.queues_pb2 import OffsetRanges
@@ -90,26 +91,30 @@ class NamedConsumers:
         """Add a consumer, and check whether it has read past the input of an earlier abort. `is_late` says
         that the transaction has already begun.
         """
-        if consumer not in self._consumers and consumer.commits is not None:
-            uncommitted, unfinished = consumer.commits.uncommitted, UNFINISHED.of(self._id)
-            if not uncommitted.is_stranded:  # Records whose transaction never began may be tried again.
-                uncommitted.missed_abort(unfinished.aborted if is_late else max(unfinished))
-            rival = self._rival(uncommitted.transactional_id, is_late=is_late)
-            if is_late and uncommitted.missed is None and uncommitted.were_read_before(UNFINISHED.last_abort):
-                consumer.warn_once(_UNRELATED_ABORT)
-            elif uncommitted.missed is None and uncommitted.were_read_before(rival):
+        if consumer.commits is not None and not consumer.is_closed:
+            uncommitted, positions = consumer.commits.uncommitted, consumer.commits.positions()
+            previous = uncommitted.transactional_id
+            left_open = UNFINISHED.of(previous).open if previous and previous != self._id else -1
+            if consumer not in self._consumers:
+                # If nothing was read meanwhile, the two transactions may be nested, and both commit.
+                if left_open >= 0 and positions and positions != uncommitted.named_at:
+                    uncommitted.missed_abort()
+                self._check_first_use(consumer, uncommitted, is_late=is_late)
+            if uncommitted.missed is None and uncommitted.were_read_before(left_open):
                 consumer.warn_once(_UNRELATED_OPEN)
-        if consumer.commits is not None:
-            consumer.commits.uncommitted.transactional_id = self._id
+            uncommitted.transactional_id, uncommitted.named_at = self._id, positions
         self._consumers[consumer] = None
 
-    def _rival(self, previous: str | None, *, is_late: bool) -> int:
-        """Return the serial number of another id's open transaction that may have a consumer's records, or
-        -1. `previous` is the id that has named that consumer last.
-        """
-        if is_late:
-            return UNFINISHED.last_open(besides=self._id)
-        return UNFINISHED.of(previous).open if previous and previous != self._id else -1
+    def _check_first_use(self, consumer: Member, uncommitted: Uncommitted, *, is_late: bool) -> None:
+        """Look for earlier transactions that may have had the records of a consumer without naming it."""
+        unfinished = UNFINISHED.of(self._id)
+        if not uncommitted.is_stranded:  # Records whose transaction never began may be tried again.
+            uncommitted.missed_abort(unfinished.aborted if is_late else max(unfinished))
+        if is_late and uncommitted.missed is None:
+            if uncommitted.were_read_before(UNFINISHED.last_abort):
+                consumer.warn_once(_UNRELATED_ABORT)
+            elif uncommitted.were_read_before(UNFINISHED.last_open(besides=self._id)):
+                consumer.warn_once(_UNRELATED_OPEN)
 
     def committed(self) -> None:
         UNFINISHED.committed(self._id)
