@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from datetime import datetime, time
+from datetime import datetime, time, timedelta
+from types import UnionType
 from typing import Any, Protocol
 
 import pyarrow as pa
@@ -120,21 +121,20 @@ def _name_pandas_column(frame: Any) -> None:
 
 def _check_pandas(frame: Any, schema: pa.Schema) -> None:
     """Raise ValueError for Python objects of which Arrow keeps only a part: it drops the zone of a time of
-    day, and gives all items of a column the type of the first.
+    day and all nanoseconds, and gives all items of a column the type of the first.
     """
     levels = ((name, frame.index.get_level_values(at)) for at, name in enumerate(frame.index.names) if name)
     for name, column in (*frame.items(), *levels):
         values = getattr(column.dtype, "categories", column)
         index = schema.get_field_index(str(name))
         kind = schema.field(index).type if index >= 0 else pa.null()
-        has_times = values.dtype == object and re.search("date|time", str(kind))
+        has_times = values.dtype == object and re.search("date|time|duration", str(kind))
         if has_times and (problem := next(_lost_parts(list(values), kind), None)):
             raise ValueError(f"column {name!r} has {problem}; convert them to text")
 
 
 def _lost_parts(values: list[Any], kind: pa.DataType) -> Iterator[str]:
-    # NaT, which stands for null, is a datetime that is not equal to itself.
-    times = [each for each in values if isinstance(each, datetime | time) and each == each]  # noqa: PLR0124
+    times = _present(values, datetime | time | timedelta)
     if pa.types.is_dictionary(kind):
         yield from _lost_parts(values, kind.value_type)
     elif pa.types.is_struct(kind):
@@ -149,6 +149,20 @@ def _lost_parts(values: list[Any], kind: pa.DataType) -> Iterator[str]:
         yield "both dates and times, and the times would be cut off"
     elif pa.types.is_timestamp(kind) and len({each.tzinfo is None for each in times}) > 1:
         yield "times both with and without a zone"
+    elif pa.types.is_temporal(kind) and _present(values, int | float):
+        yield "both times and numbers, and the numbers would be taken for times"
+    elif getattr(kind, "unit", "ns") != "ns" and any(map(_nanoseconds, times)):
+        yield "objects with nanoseconds, which would be cut off"
+
+
+def _present(values: list[Any], kinds: UnionType) -> list[Any]:
+    """Return the values of these types, without NaT and NaN, which stand for null and equal nothing."""
+    return [each for each in values if isinstance(each, kinds) and each == each]  # noqa: PLR0124
+
+
+def _nanoseconds(value: Any) -> int:
+    """Return the part of a pandas Timestamp or Timedelta that is finer than a microsecond."""
+    return int(getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0))
 
 
 def _check_pandas_columns(schema: pa.Schema) -> None:

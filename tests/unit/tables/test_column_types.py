@@ -100,6 +100,11 @@ def test_transforms_keep_the_published_types_true():
         lambda: pandas.DataFrame({"c": [time(1, tzinfo=UTC)]}),
         lambda: pandas.DataFrame({"c": [{"at": [time(1, tzinfo=UTC)]}]}),
         lambda: pandas.DataFrame({"c": [date(2024, 1, 1), datetime(2024, 1, 1, 8)]}),
+        lambda: pandas.DataFrame({"c": [datetime(2024, 1, 1), 5]}),
+        lambda: pandas.DataFrame({"c": [date(2024, 1, 1), 45_000]}),
+        lambda: pandas.DataFrame({"c": [pandas.Timedelta(days=1), 5]}, dtype=object),
+        lambda: pandas.DataFrame({"c": [pandas.Timestamp(1)]}, dtype=object),
+        lambda: pandas.DataFrame({"c": [{"took": [pandas.Timedelta(1_001)]}]}),
         lambda: pandas.DataFrame({"c": pandas.interval_range(0, 1)}),
         lambda: pandas.DataFrame({"c": [object()]}),
         lambda: pa.table({"c": pa.array([[("k", 1), ("k", 2)]], pa.map_(pa.string(), pa.int8()))}),
@@ -120,6 +125,12 @@ def test_transforms_keep_the_published_types_true():
 def test_a_column_that_would_be_changed_is_refused_by_name(make):
     with pytest.raises(ValueError, match="column 'c'"):
         send_table(None, "t", make())
+
+
+def test_nulls_among_time_objects_are_sent_as_null(cluster, client):
+    times = [pandas.Timestamp("2024-01-01"), pandas.NaT, float("nan"), pandas.NA, None]
+    send(client, topic := cluster.topic(), pandas.DataFrame({"c": times}, dtype=object))
+    assert [each.value for each in cluster.records(topic)][1:] == [b'{"c":null}'] * 4
 
 
 def test_values_have_the_same_form_in_keys_categories_and_lists(cluster, client):
