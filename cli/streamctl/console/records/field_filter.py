@@ -13,7 +13,7 @@ import msgspec
 
 from streamkeep.datatypes.ticks import moment_of
 
-_CONDITION = re.compile(r"\s*(.+?)\s*(!=|<=|>=|==?|<|>)\s*(.*?)\s*", re.DOTALL)
+_CONDITION = re.compile(r"\s*(.+?)\s*(!=|<>|<=|>=|==?|<|>)\s*(.*?)\s*", re.DOTALL)
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]{1,4})?")
 _COMPARISONS: dict[str, Callable[[Any, Any], bool]] = {
     "<": operator.lt,
@@ -63,7 +63,7 @@ class FieldCondition:
             pair = Decimal(value), self._number
         if self._sign in _COMPARISONS:
             return pair is not None and _COMPARISONS[self._sign](*pair)
-        return (pair is not None and pair[0] == pair[1]) != (self._sign == "!=")
+        return (pair is not None and pair[0] == pair[1]) != (self._sign in ("!=", "<>"))
 
 
 def _fields(value: object, path: str | None) -> Iterator[object]:

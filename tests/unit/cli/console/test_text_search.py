@@ -70,6 +70,12 @@ def test_a_field_filter_compares_numbers_as_numbers_and_keeps_their_digits():
         FieldCondition("total")
 
 
+def test_a_field_filter_takes_both_spellings_of_not_equal():
+    values = [b'{"s": "paid"}', b'{"s": "open"}']
+    for text in ("s!=paid", "s <> paid"):
+        assert list(filter(FieldCondition(text).search, values)) == values[1:]
+
+
 def test_a_field_filter_compares_times_as_times():
     data = b'{"at": "2024-03-25T10:00:00+02:00", "day": "2024-03-25", "note": "soon"}'
     true = ["at<2024-03-25 09:00", "at=2024-03-25T08:00:00Z", "at>2024-03-25", "day=2024-03-25", "at>2024-03"]
