@@ -152,8 +152,8 @@ class Shape:
         return self._exact_type() or TEXT
 
     def text_holds(self) -> tuple[str, ColumnType | None] | None:
-        """For a text column whose values all look like "integers", "numbers" or "times", return that word
-        and the type that would read them, if there is one. Placeholders such as "n/a" do not count.
+        """For a text column whose values all look like "integers", "numbers", "times" or "durations", return
+        that word and the type that would read them, if there is one. Placeholders such as "n/a" do not count.
         """
         kinds = self._kinds - {"placeholder"}
         if kinds - {"non-finite"} and kinds <= _NUMBERS | _QUOTED | {"non-finite"}:
@@ -170,7 +170,7 @@ class Shape:
             return "times", self._time_type(kinds)
         if kinds & _TIMES and kinds <= _TIMES | _NUMBERS:  # Some times are counts since 1970.
             return "times", None
-        return None
+        return ("durations", ColumnType("interval")) if kinds == {"duration"} else None
 
     def text_parts(self, column_type: ColumnType, name: str) -> Iterator[tuple[str, Shape]]:
         """Yield the name and the shape of each part of a column that is read as text. Items have the name of

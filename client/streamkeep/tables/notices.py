@@ -39,8 +39,8 @@ OnNotice = Callable[[Notice], None]
 class Lookalike(NamedTuple):
     """A text column, or a text member of one, whose values look like numbers or times.
 
-    `notice` is the warning for a query that orders it. `is_code` means that the values are plain integers,
-    for which at least a test of equality gives the right answer.
+    `notice` is the warning for a query that orders it. `is_code` means that the values are plain integers
+    or durations, for which at least a test of equality gives the right answer.
     """
 
     name: str
@@ -62,9 +62,11 @@ def lookalikes(field: str, shape: Shape, column_type: ColumnType) -> Iterator[Lo
             notice = Notice(f"{problem}; make it a timestamp first, as with strptime in SQL")
         elif part is shape:
             notice = Notice(problem, {field: str(fitting)}, needs_nulls=shape.has_placeholders)
+        elif holds == "durations":  # DuckDB cannot cast ISO 8601 durations.
+            notice = Notice(f"{problem}; declare it as {fitting} in the type of {excerpt(field)}")
         else:
             notice = Notice(f"{problem}; cast it to {fitting} first")
-        yield Lookalike(name, notice, is_code=holds == "integers")
+        yield Lookalike(name, notice, is_code=holds in ("integers", "durations"))
 
 
 def missed_notice(topic: str, missed: Mapping[str, str]) -> Notice:

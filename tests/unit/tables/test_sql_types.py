@@ -164,6 +164,17 @@ def test_ordering_bare_numbers_or_a_mixture_of_times_gives_a_warning(session_of,
     assert "letter by letter" in session.warnings()[0]
 
 
+def test_ordering_durations_as_text_gives_a_warning_whose_advice_works(session_of):
+    values = [b'{"d": "PT9S"}', b'{"d": "PT10S"}']
+    session, run = session_of(values)
+    assert run("select count(*) from TOPIC where d = 'PT9S'") == [("1",)]
+    assert not session.warnings()
+    run("select max(d) from TOPIC")
+    assert "d=interval" in session.warnings()[0]
+    _, run = session_of(values, columns={"d": "interval"})
+    assert run("select arg_max(_offset, d) from TOPIC") == [("1",)]
+
+
 def test_a_csv_file_has_its_own_name(session_of, tmp_path):
     _, run = session_of([b"{}"])
     (tmp_path / "a.csv").write_text("name,n\nx,1\n")
