@@ -123,13 +123,16 @@ def _check_pandas(frame: Any, schema: pa.Schema) -> None:
     """Raise ValueError for Python objects of which Arrow keeps only a part: it drops the zone of a time of
     day and all nanoseconds, and gives all items of a column the type of the first.
     """
-    levels = ((name, frame.index.get_level_values(at)) for at, name in enumerate(frame.index.names) if name)
+    levels = [(name, frame.index.get_level_values(at)) for at, name in enumerate(frame.index.names) if name]
+    for name, level in levels:
+        if name in frame.columns and not level.equals(frame.set_index(name).index):
+            raise ValueError(f"column {name!r} differs from the index of that name; rename one of them")
     for name, column in (*frame.items(), *levels):
         values = getattr(column.dtype, "categories", column)
         index = schema.get_field_index(str(name))
         kind = schema.field(index).type if index >= 0 else pa.null()
-        has_times = values.dtype == object and re.search("date|time|duration", str(kind))
-        if has_times and (problem := next(_lost_parts(list(values), kind), None)):
+        may_be_mixed = values.dtype == object and re.search("date|time|duration|double|binary", str(kind))
+        if may_be_mixed and (problem := next(_lost_parts(list(values), kind), None)):
             raise ValueError(f"column {name!r} has {problem}; convert them to text")
 
 
@@ -143,6 +146,10 @@ def _lost_parts(values: list[Any], kind: pa.DataType) -> Iterator[str]:
     elif pa.types.is_list(kind):
         items = [item for each in values if isinstance(each, Iterable) for item in each]
         yield from _lost_parts(items, kind.value_type)
+    elif pa.types.is_floating(kind) and any(type(each).__name__ in ("bool", "bool_") for each in values):
+        yield "both booleans and numbers, and the booleans would become numbers"
+    elif pa.types.is_binary(kind) and any(isinstance(each, str) for each in values):
+        yield "both text and bytes, and the text would become bytes"
     elif pa.types.is_time(kind) and any(each.tzinfo for each in times):
         yield "times of day with a zone, which would be lost"
     elif pa.types.is_date(kind) and times:

@@ -106,6 +106,9 @@ def test_transforms_keep_the_published_types_true():
         lambda: pandas.DataFrame({"c": [pandas.Timestamp(1)]}, dtype=object),
         lambda: pandas.DataFrame({"c": [{"took": [pandas.Timedelta(1_001)]}]}),
         lambda: pandas.DataFrame({"c": pandas.interval_range(0, 1)}),
+        lambda: pandas.DataFrame({"c": [1.5, True]}),
+        lambda: pandas.DataFrame({"c": [[b"a", "b"]]}),
+        lambda: pandas.DataFrame({"c": [7, 8]}).rename_axis("c"),
         lambda: pandas.DataFrame({"c": [object()]}),
         lambda: pa.table({"c": pa.array([[("k", 1), ("k", 2)]], pa.map_(pa.string(), pa.int8()))}),
         *(
