@@ -85,7 +85,7 @@ as the result for a record, a partition or an item of an admin call.
 """
 
 SHOWN_WITH_FIELDS = {
-    *("ColumnError", "ScanStats", "Job", "Jobs"),
+    *("ColumnError", "Notice", "ScanStats", "Job", "Jobs"),
     *("Metrics", "Stream", "Table", "Process", "Windows", "Window", "Driver"),
     *("TopologyError", "ProcessingError", "StateError", "OpenTransaction", "VerifiedPartition", "Status"),
     *("Delivery", "Deliveries", "Record", "ConsumedBatch", "ProducerMetrics", "ConsumerMetrics"),

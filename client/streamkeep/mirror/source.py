@@ -27,7 +27,7 @@ class SourceTopic(NamedTuple):
     """Kafka settings that have no counterpart in Streamkeep, as NAME=VALUE."""
     is_writable: bool = True
     problem: str = ""
-    """Why the topic cannot be read now, or "". Restore points leave it out, so that the others go on."""
+    """Why the topic cannot be read now, or "". Restore points leave it out, so that the others continue."""
     mirror_of: str = ""
     """The id of the cluster from which this topic is copied, if it is a mirror itself."""
     generation: int = 0

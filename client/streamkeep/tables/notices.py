@@ -18,7 +18,7 @@ MAX_NAMED = 10
 class Notice:
     """A warning about what was read from a table.
 
-    `problem` says what is wrong. If declaring types would mend it, `columns` has the declarations, and
+    `problem` says what is wrong. If declaring types would fix it, `columns` has the declarations, and
     `needs_nulls` says whether `on_error="null"` is needed as well. `str()` gives all of it as a sentence.
     """
 

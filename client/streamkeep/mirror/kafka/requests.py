@@ -32,7 +32,7 @@ _CONNECT_TIMEOUT_MS = 5_000
 _REQUEST_TIMEOUT_MS = 30_000
 _POLL_MS = 100
 _GRACE_POLLS = 30
-"""How long an interrupted call may go on. kafka-python leaks a socket that is closed while it connects."""
+"""How long an interrupted call may continue. kafka-python leaks a socket that is closed while it connects."""
 _MAX_RESPONSE_BYTES = 128 * MIB
 _LOOKUPS = 2
 _IDLE_STATES = ("Empty", "Dead")
