@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from datetime import datetime, time, timedelta
-from types import UnionType
 from typing import Any, Protocol
 
 import pyarrow as pa
@@ -137,7 +136,7 @@ def _check_pandas(frame: Any, schema: pa.Schema) -> None:
 
 
 def _lost_parts(values: list[Any], kind: pa.DataType) -> Iterator[str]:
-    times = _present(values, datetime | time | timedelta)
+    times = _present(values, (datetime, time, timedelta))
     if pa.types.is_dictionary(kind):
         yield from _lost_parts(values, kind.value_type)
     elif pa.types.is_struct(kind):
@@ -156,13 +155,13 @@ def _lost_parts(values: list[Any], kind: pa.DataType) -> Iterator[str]:
         yield "both dates and times, and the times would be cut off"
     elif pa.types.is_timestamp(kind) and len({each.tzinfo is None for each in times}) > 1:
         yield "times both with and without a zone"
-    elif pa.types.is_temporal(kind) and _present(values, int | float):
+    elif pa.types.is_temporal(kind) and _present(values, (int, float)):
         yield "both times and numbers, and the numbers would be taken for times"
     elif getattr(kind, "unit", "ns") != "ns" and any(map(_nanoseconds, times)):
         yield "objects with nanoseconds, which would be cut off"
 
 
-def _present(values: list[Any], kinds: UnionType) -> list[Any]:
+def _present(values: list[Any], kinds: tuple[type, ...]) -> list[Any]:
     """Return the values of these types, without NaT and NaN, which stand for null and equal nothing."""
     return [each for each in values if isinstance(each, kinds) and each == each]  # noqa: PLR0124
 
