@@ -136,7 +136,7 @@ ASKING = {
     "mirror list": "",
     "mirror pause": "m t",
     "mirror resume": "m t",
-    "mirror skip": "m t 0 5 --yes",
+    "mirror skip": "m t --partition 0 --offset 5 --yes",
     "mirror status": "m",
     "queue create": "q --topic t",
     "queue dead": "q",
