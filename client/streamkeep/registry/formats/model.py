@@ -41,7 +41,7 @@ class Parsed:
     """A valid schema. The fingerprints cover its type and text, but not its references."""
 
     text: str
-    """The text to store and serve: compact JSON in the author's order, or `.proto` text."""
+    """The text to store and serve: the author's JSON without spaces, or `.proto` text."""
     fingerprint: str
     """Equal for schemas that differ only in layout, and for both forms of a Protobuf schema."""
     normalized_text: str
