@@ -16,12 +16,15 @@ from streamkeep_common.limits import MIB
 from streamkeep_common.seams.real.child_process import ParentChannel
 
 _MAX_MESSAGE_LENGTH = 2000
+_MAX_FRAMES = 5000
+"""Each level of a JSON schema takes about ten."""
 
 
 def main() -> None:
     channel = ParentChannel()
     memory_limit_bytes, time_limit_s = int(sys.argv[2]), float(sys.argv[3])
     _limit_memory(memory_limit_bytes)
+    sys.setrecursionlimit(_MAX_FRAMES)
     channel.send(b"{}")
     while (request := channel.receive()) is not None:
         # The parent enforces the time limit. The alarm ends a busy child whose parent has died.

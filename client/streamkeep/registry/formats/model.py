@@ -35,13 +35,24 @@ class Schema:
     references: tuple[tuple[str, str], ...] = ()
     """The name and text of every direct or indirect reference, each after those that it depends on."""
 
+    def imports(self) -> dict[str, str]:
+        """The references by name. Raises `InvalidSchemaError` if a name has two meanings."""
+        found: dict[str, str] = {}
+        for name, text in self.references:
+            if found.setdefault(name, text) != text:
+                raise InvalidSchemaError(
+                    f"the reference {name[:200]!r} stands for two different schemas; "
+                    "refer to the same version of it everywhere"
+                )
+        return found
+
 
 @dataclass(frozen=True, slots=True)
 class Parsed:
     """A valid schema. The fingerprints cover its type and text, but not its references."""
 
     text: str
-    """The text to store and serve: the author's JSON without spaces, or `.proto` text."""
+    """The text to store and serve: the author's JSON without spaces, or `.proto` text with its comments."""
     fingerprint: str
     """Equal for schemas that differ only in layout, and for both forms of a Protobuf schema."""
     normalized_text: str

@@ -31,7 +31,7 @@ def read_schema(schema: Schema, *, is_new: bool) -> Read:
     from a laxer registry, and its successors must still be compared with it.
     """
     known: dict[str, Read] = {}
-    for name, text in schema.references:
+    for name, text in schema.imports().items():
         try:
             _Reader(known, is_strict=False).document(text)
         except InvalidSchemaError as error:

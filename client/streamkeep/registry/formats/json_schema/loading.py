@@ -1,0 +1,217 @@
+"""Validates a JSON schema and builds its graph. A `$ref` is never fetched."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from graphlib import CycleError, TopologicalSorter
+from typing import Any, NamedTuple
+from urllib.parse import urljoin
+
+from jsonschema import Draft3Validator, Draft7Validator, SchemaError
+from jsonschema.validators import validator_for
+from jsonschema_specifications import REGISTRY as METASCHEMAS
+from referencing import Resource
+from referencing.exceptions import Unresolvable
+from referencing.jsonschema import specification_with
+
+from streamkeep.registry.formats import json_text
+from streamkeep.registry.formats.json_schema import keywords
+from streamkeep.registry.formats.json_schema.nodes import IN_PLACE, Node, compile_pattern, edges
+from streamkeep.registry.formats.json_text import excerpt
+from streamkeep.registry.formats.model import InvalidSchemaError, Schema
+
+# Dialects of regular expressions differ, but none of them allows these mistakes.
+_BROKEN_PATTERN = re.compile(
+    r"missing \)|unbalanced parenthesis|unterminated character set|nothing to repeat"
+)
+
+
+class Loaded(NamedTuple):
+    root: Node
+    dynamic_reference: str | None
+    """The path of a `$dynamicRef` or `$recursiveRef`, whose target depends on how it is reached."""
+
+
+def load_schema(schema: Schema) -> Loaded:
+    """Raises `InvalidSchemaError`."""
+    return _Loader().load(schema)
+
+
+class _Loader:
+    def __init__(self) -> None:
+        # These three are keyed by the identity of a JSON object.
+        self._places: dict[int, tuple[str, Any]] = {}
+        self._validated: set[int] = set()
+        self._nodes: dict[int, Node] = {}
+        self._references: dict[Node, tuple[Any, Any, Any]] = {}
+        self._dynamic: dict[Node, str] = {}
+
+    def load(self, schema: Schema) -> Loaded:
+        source = json_text.load(schema.text)
+        draft = self._index(source, "#", Draft7Validator)
+        self._validate(source, "#", draft)
+        root = _resource(source, draft)
+        registry: Any = METASCHEMAS
+        for name, text in schema.imports().items():
+            document = json_text.load(text)
+            own_draft = self._index(document, f"{name}#", draft)
+            self._validate(document, f"{name}#", own_draft)
+            for uri in (name, _joined(root.id() or "", name)):
+                registry = registry.with_resource(uri, _resource(document, own_draft))
+        node = self._build(source, "#", draft, registry.resolver_with_root(root))
+        reachable = self._link(node)
+        _refuse_endless_loops(reachable)
+        return Loaded(node, next((self._dynamic[each] for each in reachable if each in self._dynamic), None))
+
+    def _index(self, value: Any, path: str, draft: Any) -> Any:
+        """Note the path and the draft of every object in `value`, and return the draft of `value` itself."""
+        if isinstance(value, dict):
+            draft = _draft_of(value, path, draft)
+            self._places[id(value)] = (path, draft)
+        for key, each in _members(value):
+            if isinstance(each, dict | list):
+                self._index(each, f"{path}/{str(key).replace('~', '~0').replace('/', '~1')}", draft)
+        return draft
+
+    def _validate(self, source: Any, path: str, draft: Any) -> None:
+        if id(source) in self._validated:
+            return
+        try:
+            draft.check_schema(source, format_checker=None)
+        except SchemaError as error:
+            where = "/".join([path, *map(str, error.absolute_path)])
+            raise _error(where, error.message[:300]) from None
+        pending = [source]
+        while pending:
+            if (
+                isinstance(each := pending.pop(), dict)
+                and self._places.get(id(each), ("", draft))[1] is draft
+            ):
+                self._validated.add(id(each))
+                children = keywords.schemas_of(keywords.modernize(each, draft)).values()
+                pending += [child for named in children for child in named.values()]
+                pending += keywords.definitions_of(each, draft)
+
+    def _build(self, source: Any, path: str, draft: Any, resolver: Any) -> Node:
+        """`path` and `draft` apply if `source` has no place of its own."""
+        if isinstance(source, bool):
+            return Node(path) if source else Node(path, source, lambda _: False, frozenset())
+        if id(source) in self._nodes:
+            return self._nodes[id(source)]
+        path, draft = self._places.get(id(source), (path, draft))
+        self._validate(source, path, draft)
+        found = keywords.modernize(source, draft)
+        accepts = _validator(source, found, draft, resolver)
+        node = Node(path, source, accepts, keywords.kinds_of(found), keywords.values_of(found))
+        self._nodes[id(source)] = node
+        _check_patterns(found, path)
+        for keyword, children in keywords.schemas_of(found).items():
+            node.children[keyword] = {
+                key: self._build(each, _child_path(path, keyword, key), draft, _enter(resolver, each, draft))
+                for key, each in children.items()
+            }
+        if "$ref" in found:
+            self._references[node] = (found["$ref"], draft, resolver)
+        for keyword in found.keys() & {"$dynamicRef", "$recursiveRef"}:
+            self._dynamic[node] = f"{path}/{keyword}"
+        return node
+
+    def _link(self, root: Node) -> list[Node]:
+        """Follow the references that `root` can reach, and return every node on the way."""
+        reachable, seen = [root], {root}
+        for node in reachable:
+            if node in self._references:
+                target = self._target(f"{node.path}/$ref", *self._references[node])
+                node.children.setdefault("allOf", {})["$ref"] = target
+            for child in edges(node):
+                if child not in seen:
+                    seen.add(child)
+                    reachable.append(child)
+        return reachable
+
+    def _target(self, path: str, reference: Any, draft: Any, resolver: Any) -> Node:
+        try:
+            found = resolver.lookup(reference)
+        # The library raises the other errors for a malformed URI or pointer.
+        except (Unresolvable, AttributeError, TypeError, ValueError):
+            raise _error(
+                path, f"{excerpt(reference)} is neither in the schema nor in its references"
+            ) from None
+        if not isinstance(found.contents, dict | bool):
+            raise _error(path, f"{excerpt(reference)} is not a schema")
+        if id(found.contents) not in self._places:  # It is part of a metaschema.
+            self._index(found.contents, reference, draft)
+        return self._build(found.contents, reference, draft, found.resolver)
+
+
+def _members(value: Any) -> Iterable[tuple[Any, Any]]:
+    return value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
+
+
+def _draft_of(source: dict[str, Any], path: str, default: Any) -> Any:
+    if not isinstance(source.get("$schema"), str):
+        return default
+    try:
+        draft = validator_for(source, default)
+    except ValueError:
+        raise _error(path, f"{excerpt(source['$schema'])} is not a valid URI") from None
+    if draft is Draft3Validator:
+        raise _error(path, "draft 3 is not supported; use draft 4 or later")
+    return draft
+
+
+def _resource(source: Any, draft: Any) -> Resource[Any]:
+    return specification_with(draft.META_SCHEMA["$schema"]).create_resource(source)
+
+
+def _joined(base: str, name: str) -> str:
+    try:
+        return urljoin(base, name)
+    except ValueError:
+        raise _error("#", f"{excerpt(name)} is not a valid URI relative to {excerpt(base)}") from None
+
+
+def _enter(resolver: Any, source: Any, draft: Any) -> Any:
+    try:
+        return resolver if isinstance(source, bool) else resolver.in_subresource(_resource(source, draft))
+    except ValueError as error:
+        raise _error("#", f"an id is not a valid URI: {error}") from None
+
+
+def _child_path(path: str, keyword: str, key: Any) -> str:
+    is_single = key == 0 and not keyword.endswith(("Of", "prefixItems"))
+    return f"{path}/{keyword}" if is_single else f"{path}/{keyword}/{key}"
+
+
+def _validator(source: Any, found: dict[str, Any], draft: Any, resolver: Any) -> Callable[[Any], bool | None]:
+    def accepts(value: Any) -> bool | None:
+        try:
+            return next(draft({}).descend(value, source, resolver=resolver), None) is None
+        except (re.error, OverflowError):
+            return None
+
+    if "enum" not in found or found.keys() - {"enum", "type"} or "string" not in keywords.kinds_of(found):
+        return accepts
+    # jsonschema searches the list for each value, which is too slow for thousands of codes.
+    strings = {each for each in found["enum"] if isinstance(each, str)}
+    return lambda value: value in strings if isinstance(value, str) else accepts(value)
+
+
+def _check_patterns(found: dict[str, Any], path: str) -> None:
+    for pattern in (found.get("pattern", ""), *found.get("patternProperties", ())):
+        compiled = compile_pattern(pattern.replace("[^]", ".")) if pattern else None
+        if isinstance(compiled, re.error) and _BROKEN_PATTERN.match(compiled.msg):
+            raise _error(path, f"{excerpt(pattern)} is not a regular expression: {compiled.msg}")
+
+
+def _refuse_endless_loops(nodes: list[Node]) -> None:
+    try:
+        TopologicalSorter({node: edges(node, IN_PLACE) for node in nodes}).prepare()
+    except CycleError as error:
+        reason = "the schema refers to itself without descending into a property or an item"
+        raise _error(error.args[1][0].path, reason) from None
+
+
+def _error(path: str, reason: str) -> InvalidSchemaError:
+    return InvalidSchemaError(f"invalid JSON schema at {path}: {reason}")

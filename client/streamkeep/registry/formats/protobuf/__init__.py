@@ -1,0 +1,41 @@
+"""Protobuf schemas, which arrive either as `.proto` text or as a compiled descriptor in base64."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+
+from streamkeep.registry.formats.model import (
+    MAX_SCHEMA_BYTES,
+    Comparison,
+    InvalidSchemaError,
+    Parsed,
+    Schema,
+    fingerprint,
+)
+from streamkeep.registry.formats.protobuf.comparison import compare_files
+from streamkeep.registry.formats.protobuf.loading import Loader
+from streamkeep.registry.formats.protobuf.printer import print_file
+
+
+def parse(schema: Schema) -> Parsed:
+    loader = Loader(schema.imports())
+    text, file = loader.load(schema.text)
+    pool = loader.link(file).pool
+    printed, normalized = print_file(file, pool), print_file(file, pool, normalize=True)
+    if (size := len(normalized.encode())) > MAX_SCHEMA_BYTES:
+        raise InvalidSchemaError(
+            f"the schema has {size:,} bytes as normalized .proto text, and the limit is {MAX_SCHEMA_BYTES:,}"
+        )
+    file.name = "default"  # As in Confluent's registry. Clients rename the file when they import it.
+    descriptor = b64encode(file.SerializeToString(deterministic=True)).decode()
+    return Parsed(
+        text, fingerprint("PROTOBUF", printed), normalized, fingerprint("PROTOBUF", normalized), descriptor
+    )
+
+
+def compare(reader: Schema, writer: Schema) -> Comparison:
+    files = []
+    for schema in (reader, writer):
+        loader = Loader(schema.imports())
+        files.append(loader.link(loader.load(schema.text)[1]))
+    return compare_files(*files)

@@ -1,0 +1,54 @@
+"""Prints the options and literals of a Protobuf descriptor."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from google.protobuf import text_encoding, text_format
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError, Message
+from google.protobuf.message_factory import GetMessageClass
+from google.protobuf.unknown_fields import UnknownFieldSet
+
+from streamkeep.registry.formats.model import InvalidSchemaError
+
+
+def quoted(value: str | bytes) -> str:
+    return f'"{text_encoding.CEscape(value, as_utf8=isinstance(value, str))}"'
+
+
+def assignments(options: Message, pool: DescriptorPool) -> list[str]:
+    """Return `name = value` for each option, by number. `pool` has the definitions of custom options."""
+    if not options.ByteSize():
+        return []
+    options = _with_extensions(options, pool)
+    if unknown := [each.field_number for each in UnknownFieldSet(options)]:
+        kind = options.DESCRIPTOR.name
+        raise InvalidSchemaError(f"no import defines the option {unknown[0]} in the schema's {kind}")
+    found: list[str] = []
+    for field, value in options.ListFields():
+        name = f"({field.full_name})" if field.is_extension else field.name
+        values = value if field.is_repeated else [value]
+        found += [f"{name} = {_literal(field, each, pool)}" for each in values]
+    return found
+
+
+def _with_extensions(options: Message, pool: DescriptorPool) -> Message:
+    try:
+        kind = GetMessageClass(pool.FindMessageTypeByName(options.DESCRIPTOR.full_name))
+    except KeyError:  # Without descriptor.proto, nothing can have defined a custom option.
+        return options
+    try:
+        return kind.FromString(options.SerializeToString())
+    except DecodeError as error:
+        raise InvalidSchemaError(f"the Protobuf schema has an invalid option: {error}") from None
+
+
+def _literal(field: Any, value: Any, pool: DescriptorPool) -> str:
+    if isinstance(value, Message):
+        return f"{{ {text_format.MessageToString(value, as_one_line=True, descriptor_pool=pool)} }}"
+    if isinstance(value, str | bytes):
+        return quoted(value)
+    if field.enum_type is not None and value in field.enum_type.values_by_number:
+        return str(field.enum_type.values_by_number[value].name)
+    return repr(value).lower()
