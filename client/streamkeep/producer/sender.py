@@ -96,8 +96,7 @@ class Sender:
         if self._client.metadata.closed:
             raise ClosedError("the client was closed")
         if name not in self.buffers:
-            self._begin_topic(view)
-            self._follow_leaders()
+            self._follow_leaders(self._begin_topic(view))
         return self.buffers[name]
 
     async def flush(self) -> None:
@@ -271,15 +270,15 @@ class Sender:
         queue.resume_at_s = 0.0
         self._offer(queue)
 
-    def _follow_leaders(self) -> None:
+    def _follow_leaders(self, only: TopicBuffer | None = None) -> None:
         """Point each partition's queue at its leader in the latest metadata, and fail the batches of deleted
-        topics.
+        topics. With `only`, the other topics are left alone.
         """
         if self._client.metadata.closed:
             self._drop_all(ClosedError("the client was closed"))
             return
         leaderless = False
-        for buffer in list(self.buffers.values()):
+        for buffer in list(self.buffers.values()) if only is None else [only]:
             view = self._client.metadata.view.topics.get(buffer.topic)
             if view is None:
                 deleted = UnknownTopicError(f"topic '{buffer.topic}' was deleted", advice=_DELETED_ADVICE)
