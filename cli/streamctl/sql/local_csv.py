@@ -41,6 +41,7 @@ class _Findings:
 
     text_columns: dict[str, str] = field(default_factory=dict)
     totals: set[int] = field(default_factory=set)
+    empty_rows: int = 0
 
 
 class LocalCsv:
@@ -101,6 +102,8 @@ class LocalCsv:
             f"{file.name}, {why}, so the column is read as text." for why in found.text_columns.values()
         ]
         notes += [f"{file.name}, line {line}: this row of totals is left out." for line in found.totals]
+        if found.empty_rows:
+            notes.append(f"{file.name}: rows without any value are left out ({found.empty_rows:,} of them).")
         texts = ", ".join(f"{_literal(name)}: 'varchar'" for name in found.text_columns)
         return (
             f"from read_csv({_literal(str(plain))}, header = true, skip = 0, delim = ',', "
@@ -113,7 +116,7 @@ class LocalCsv:
         options = CsvOptions(types=dict.fromkeys(found.text_columns, "text"))
         with open(plain, "w", encoding="utf-8", newline="") as out:
             writer, names = csv.writer(out), list[str]()
-            for rows, table in self._chunks(file, options):
+            for rows, table in self._chunks(file, options, found):
                 if not names:
                     writer.writerow(names := list(filter(None, table.names)))
                 for row in rows:
@@ -124,7 +127,7 @@ class LocalCsv:
         if not names:
             raise UnreadableError("line 1: there is no header")
 
-    def _chunks(self, file: File, options: CsvOptions) -> Iterator[tuple[list[Row], Table]]:
+    def _chunks(self, file: File, options: CsvOptions, found: _Findings) -> Iterator[tuple[list[Row], Table]]:
         with file.open() as stream:
             reader = TextReader(stream, Progress(file.name, file.signature), "utf-8", options)
             for rows, progress in reader.chunks(settled=True):
@@ -132,6 +135,7 @@ class LocalCsv:
                     raise CommandError("the query was cancelled")
                 if progress.table is not None:
                     yield rows, progress.table
+            found.empty_rows = reader.empty_rows
 
 
 def is_local_csv(name: str) -> bool:

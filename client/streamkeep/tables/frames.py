@@ -53,7 +53,9 @@ def arrow_reader(table: ArrowStream) -> tuple[pa.RecordBatchReader, dict[str, Co
     if not hasattr(table, "__arrow_c_stream__"):
         raise TypeError(f"expected a DataFrame or another Arrow stream, not {type(table).__name__}")
     classes = {(each.__module__.partition(".")[0], each.__name__) for each in type(table).__mro__}
-    types = _check_duckdb(table) if type(table).__name__ == "DuckDBPyRelation" else {}
+    types = {}
+    if type(table).__name__ == "DuckDBPyRelation":
+        types, table = _check_duckdb(table), _without_long_intervals(table)
     if classes & {("polars", "DataFrame"), ("polars", "LazyFrame")}:
         _check_polars(table)
     try:
@@ -85,6 +87,22 @@ def _check_duckdb(relation: Any) -> dict[str, ColumnType]:
                     f"column {name!r} has the type {part}, which records cannot hold; cast it to VARCHAR"
                 )
     return {name: ColumnType("uuid") for name, column_type in columns if column_type.id == "uuid"}
+
+
+def _without_long_intervals(relation: Any) -> Any:
+    """Return a relation that fails at an interval of a million hours or more. DuckDB's export converts the
+    hours to nanoseconds, which overflow without an error.
+    """
+    columns, is_guarded = [], False
+    for number, (name, column_type) in enumerate(zip(relation.columns, relation.types, strict=True), 1):
+        value = f"#{number}"
+        if any(part.id == "interval" for part in _duckdb_scalars(column_type)):
+            problem = f"column {name!r} has an interval of a million hours or more; cast it to VARCHAR"
+            is_long = rf"regexp_matches({value}::varchar, '\d{{7}}:\d\d:\d\d')"
+            refusal = "error('" + problem.replace("'", "''") + "')"
+            value, is_guarded = f"case when {is_long} then {refusal} else {value} end", True
+        columns.append(value + ' as "' + name.replace('"', '""') + '"')
+    return relation.project(", ".join(columns)) if is_guarded else relation
 
 
 def _duckdb_scalars(column_type: Any) -> Iterator[Any]:

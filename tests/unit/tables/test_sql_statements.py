@@ -82,6 +82,15 @@ def test_a_csv_file_may_have_a_title_decimal_commas_and_totals(session, tmp_path
     ]
 
 
+@pytest.mark.parametrize("text", ["a,b\n1,2\n,\n3,4\n\n,\n", 'a\n1\n""\n3\n\n'])
+def test_empty_rows_of_a_csv_file_are_left_out_with_a_warning(session, tmp_path, text):
+    (tmp_path / "gaps.csv").write_text(text)
+    assert rows(session, "select count(*) from 'gaps.csv'") == [("2",)]
+    assert [each.partition(": ")[2] for each in session.warnings()] == [
+        "rows without any value are left out (2 of them)."
+    ]
+
+
 def test_a_plain_csv_file_keeps_the_types_that_duckdb_gives_it(session, tmp_path):
     (tmp_path / "plain.csv").write_text(
         'id,zip,price,at,clock,ok,note\n1234567890123456789,01234,1.5,2024-01-01T10:00:00Z,10:00:00,true,"a,\nb"\n'

@@ -316,6 +316,17 @@ def test_a_time_with_a_zone_is_refused_until_it_is_cast_to_text(cluster, client,
     assert b"12:00:00+02" in record.value
 
 
+@pytest.mark.parametrize("form", ["{}", "[{}]", "{{'for': {}}}", "[{}]::interval[1]", "map([1], [{}])"])
+def test_an_interval_that_duckdbs_export_would_overflow_is_refused(cluster, client, form: str) -> None:
+    topic, query = cluster.topic(), f'''select 1 as n, {form} as "it's ""long"""'''
+    with duckdb.connect() as database:
+        with pytest.raises(duckdb.Error, match=r"column .*long.* has an interval of a million hours"):
+            send(client, topic, database.sql(query.format("to_hours(-3000000)")))
+        send(client, topic, database.sql(query.format("to_hours(999999)")))
+    (record,) = cluster.records(topic)
+    assert list(json.loads(record.value)) == ["n", 'it\'s "long"']
+
+
 def test_a_copy_keeps_fields_that_the_sample_missed(cluster, client) -> None:
     values = [b'{"n": 1, "N": 2}'] * 3_000
     values[1_500] = b'{"n": 1, "rare": true}'

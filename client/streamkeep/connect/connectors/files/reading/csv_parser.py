@@ -34,6 +34,8 @@ class CsvParser:
         self._encoding = encoding
         self._options = options
         self.table = table
+        self.empty_rows = 0
+        """The number of rows so far that were left out because all their cells are empty."""
 
     def parse(self, lines: list[bytes], first_line: int, *, final: bool) -> tuple[list[Row], int]:
         """Parse CSV lines, and return the rows and the number of lines consumed. Lines that were not
@@ -61,6 +63,7 @@ class CsvParser:
             del fields[fields.index(data.pop()) :]  # a row of totals is data only if a row follows
         if not (self.table or data or final):
             return [], 0  # what looks like the header may turn out to be a title
+        self.empty_rows += sum(_is_empty(row, table) for row in fields if row.start >= skipped)
         values, errors = self._convert(table, data, texts, final=final)
         for row in data:
             if row.start in errors:
@@ -120,6 +123,11 @@ class CsvParser:
     def _is_total(self, row: Fields, table: Table) -> bool:
         is_declared = self._options.types.keys() & {"*", table.names[0]}
         return bool(row.cells and _TOTAL.fullmatch(row.cells[0])) and not is_declared
+
+
+def _is_empty(row: Fields, table: Table) -> bool:
+    """Return whether a row has only empty cells. An empty line is such a row if there is only one column."""
+    return row.is_blank and (bool(row.cells) or len(table.names) == 1)
 
 
 def _is_cut(row: Fields, table: Table, lines: int) -> bool:

@@ -37,6 +37,11 @@ class TextReader:
         """The last bytes before the stored position. They show whether the previous read ended inside a
         line."""
 
+    @property
+    def empty_rows(self) -> int:
+        """The number of CSV rows so far that were left out because all their cells are empty."""
+        return self._parser.empty_rows if isinstance(self._parser, CsvParser) else 0
+
     def chunks(self, *, settled: bool) -> Iterator[tuple[list[Row], Progress]]:
         """Yield chunks of rows, each with the read position after it. A last line without a line ending is
         read only if the file is `settled`, meaning that it has stopped changing."""
