@@ -605,7 +605,7 @@ class QueueInfo(_message.Message):
     dead: _builtins.int
     """The number of dead letters that are neither redriven nor discarded."""
     expired: _builtins.int
-    """The number of offsets that were deleted from the topic before they were finished."""
+    """The number of unfinished records and dead letters that were deleted, from their topic or with it."""
     superseded: _builtins.int
     """The number of offsets that compaction removed before they were finished."""
     is_at_limit: _builtins.bool
@@ -621,7 +621,7 @@ class QueueInfo(_message.Message):
     cluster reached that level.
     """
     discarded: _builtins.int
-    """The number of dead letters that were discarded, likewise."""
+    """The number of dead letters that were discarded, and of records that a reset skipped, likewise."""
     undecided: _builtins.int
     """The part of the backlog that cannot be read until an open transaction ends."""
     is_incomplete: _builtins.bool
@@ -803,6 +803,7 @@ class QueueChange(_message.Message):
     DISCARDED_FIELD_NUMBER: _builtins.int
     BLOCKED_FIELD_NUMBER: _builtins.int
     WORKED_IN_MIRROR_FIELD_NUMBER: _builtins.int
+    LETTERS_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     """The id of the topic to which the offsets refer; empty while the topic does not exist."""
     dead_letters_id: _builtins.bytes
@@ -823,6 +824,10 @@ class QueueChange(_message.Message):
     """The number of records that wait for an earlier record with the same key; absent = unknown."""
     worked_in_mirror: _builtins.int
     """1 plus the topic's mirror generation when workers last finished records while it was a mirror; 0 = never."""
+    letters: _builtins.int
+    """The number of records that were settled as dead, less the dead letters that were since read for a redrive,
+    discarded or deleted. It says how many letters a deleted dead-letter topic had.
+    """
     @_builtins.property
     def cursors(self) -> _containers.RepeatedCompositeFieldContainer[Global___QueueCursor]:
         """The cursors that have changed."""
@@ -905,10 +910,11 @@ class QueueChange(_message.Message):
         discarded: _builtins.int = ...,
         blocked: _builtins.int | None = ...,
         worked_in_mirror: _builtins.int = ...,
+        letters: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "blocked", b"blocked"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "acknowledged", b"acknowledged", "blocked", b"blocked", "crashes", b"crashes", "cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "discarded", b"discarded", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "losses", b"losses", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "suspicions", b"suspicions", "time_deltas", b"time_deltas", "topic_id", b"topic_id", "tried", b"tried", "worked_in_mirror", b"worked_in_mirror"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocked", b"_blocked", "acknowledged", b"acknowledged", "blocked", b"blocked", "crashes", b"crashes", "cursors", b"cursors", "dead_letters_id", b"dead_letters_id", "discarded", b"discarded", "expired", b"expired", "failures", b"failures", "holders", b"holders", "is_paused", b"is_paused", "keys", b"keys", "lengths", b"lengths", "letters", b"letters", "losses", b"losses", "partitions", b"partitions", "redrive_offset", b"redrive_offset", "start_deltas", b"start_deltas", "states", b"states", "superseded", b"superseded", "suspicions", b"suspicions", "time_deltas", b"time_deltas", "topic_id", b"topic_id", "tried", b"tried", "worked_in_mirror", b"worked_in_mirror"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocked: _TypeAlias = _typing.Literal["blocked"]  # noqa: Y015
     _WhichOneofArgType__blocked: _TypeAlias = _typing.Literal["_blocked", b"_blocked"]  # noqa: Y015

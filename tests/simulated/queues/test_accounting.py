@@ -11,10 +11,12 @@ from streamkeep.errors import (
     GroupNotEmptyError,
     InconsistentGroupProtocolError,
     InvalidRequestError,
+    LeaseLostError,
     StreamkeepError,
 )
 from streamkeep.queues import demand, member
 from streamkeep_broker.groups.queues import hosted, links
+from streamkeep_broker.groups.queues.letters import Letters
 from streamkeep_broker.groups.queues.state import WAITING, Cursor, Header, Range, encode
 from streamkeep_broker.streaming.stream_service import ResponseSender
 from streamkeep_common.limits import KIB
@@ -79,6 +81,69 @@ def test_letters_that_are_deleted_before_anybody_deals_with_them_count_as_expire
         (await world.admin.delete_records({("q.dead", 0): 3})).values_or_raise()
         info = await world.described(lambda info: info.expired)
         assert (info.discarded, info.expired, info.dead, info.acknowledged) == (1, 2, 1, 0)
+
+    on_cluster(story)
+
+
+@pytest.mark.parametrize("has_read_them", [True, False])
+def test_the_letters_of_a_deleted_topic_count_as_expired(has_read_them, monkeypatch):
+    async def story(world):
+        await world.send(numbered(6))
+        await reject_all(world, 3)
+        assert await world.admin.discard_dead_letters("q", until=1) == 1
+        assert await world.admin.redrive_queue("q", until=2) == 1
+        async with world.consumer() as queue:
+            while jobs := await queue.take(timeout_ms=2_000):
+                await jobs.postpone(after_ms=DAY_MS)
+        if not has_read_them:
+            monkeypatch.setattr(Letters, "count", lambda *_arguments: 0)
+        await world.send(numbered(2))
+        await reject_all(world, 2)
+        await world.admin.delete_topic("q.dead")
+        info = await world.described(lambda info: info.expired)
+        assert (info.discarded, info.expired, info.waiting, info.dead, info.backlog) == (1, 4, 3, 0, 0)
+
+    on_cluster(story)
+
+
+@pytest.mark.parametrize("order", [None, "key"])
+def test_jobs_that_a_reset_skips_or_a_deleted_topic_takes_along_are_counted(order):
+    async def story(world):
+        await world.send(numbered(8), keys=[b"a", b"b"] * 4)
+        async with world.consumer(order=order) as queue:
+            await (await queue.take(1)).ack()
+            await (await queue.take(3)).postpone(after_ms=DAY_MS)
+            await queue.take(timeout_ms=1_000)
+        await world.admin.alter_group_offsets("q", {("t", 0): 5})
+        assert (await world.admin.describe_queue("q")).discarded == 4
+        async with world.consumer(order=order) as queue:
+            await queue.take(3)
+        await world.send(numbered(2))
+        await asyncio.sleep(1)
+        await world.admin.delete_topic("t")
+        info = await world.described(lambda info: info.expired)
+        assert (info.acknowledged, info.discarded, info.expired, info.waiting + info.blocked) == (1, 4, 5, 0)
+
+    on_cluster(story)
+
+
+def test_a_job_from_a_deleted_dead_letter_topic_cannot_settle_the_next_one_at_its_offset():
+    async def story(world):
+        await world.send([b"old"])
+        await reject_all(world, 1)
+        await world.admin.redrive_queue("q")
+        async with world.consumer() as queue:
+            (old,) = await queue.take(1)
+            await world.admin.delete_topic("q.dead")
+            await world.described(lambda info: not info.leased)
+            await world.send([b"new"])
+            await (await queue.take(1)).reject()
+            await world.admin.redrive_queue("q")
+            (new,) = await queue.take(1)
+            with pytest.raises(LeaseLostError):
+                await old.ack()
+            await new.retry()
+            assert (await queue.take(1)).values == [b"new"]
 
     on_cluster(story)
 
@@ -230,6 +295,31 @@ def test_a_worker_holds_few_bytes_of_jobs_that_it_has_not_started(monkeypatch):
                 taken += len(jobs)
                 await asyncio.sleep(0.2)
                 assert max(len(jobs), queue.metrics().unstarted) <= 11
+
+    on_cluster(story)
+
+
+@pytest.mark.parametrize("part", ["key", "value", "header"])
+def test_the_large_jobs_of_a_batch_count_with_their_own_size(part, monkeypatch):
+    for module in (demand, member):
+        monkeypatch.setattr(module, "MAX_UNSTARTED_BYTES", 25 * KIB)
+    large = [bytes(10 * KIB)] + [b""] * 19
+    small = [b""] * 20
+
+    async def story(world):
+        for _ in range(10):
+            await world.send(
+                large if part == "value" else small,
+                keys=large if part == "key" else None,
+                headers=[[("name", each)] for each in large] if part == "header" else None,
+            )
+        async with world.consumer() as queue:
+            while jobs := await queue.take(500, timeout_ms=1_000):
+                await asyncio.gather(*(job.postpone(after_ms=60_000) for job in jobs if not job.offset % 20))
+                await jobs.ack()
+        await asyncio.sleep(61)
+        async with world.consumer() as queue:
+            assert len(await queue.take(500)) <= 3
 
     on_cluster(story)
 

@@ -208,7 +208,7 @@ class Dispatcher:
         self.state.set_holder(member_id, holder._replace(settled=settlement.number))
         self.acknowledge(member_id, unpack_ranges(settlement.acknowledged))
         for each in self.held(member_id, unpack_ranges(settlement.dead)):
-            self._finish([each], "dead")
+            self.state.header.letters += self._finish([each], "dead")
         delays_ms = settlement.release_delays_ms or repeat(0)
         for released, delay_ms in zip(unpack_ranges(settlement.released), delays_ms, strict=False):
             for each in self.held(member_id, [released]):
@@ -310,6 +310,8 @@ class Dispatcher:
             return 0
         is_live = partition != DEAD_LETTERS
         count = max(0, log_start - cursor.offset) if is_live else self.letters.count(cursor.offset, log_start)
+        if not is_live:
+            self.pass_letters(count)
         if log_start > cursor.offset:
             self.state.set_cursor(partition, Cursor(log_start))
         if log_start > self._log_starts.get(partition, 0):
@@ -320,6 +322,47 @@ class Dispatcher:
             self._pass_keys_on(run)
         self._count_deleted(expired=count)
         return count
+
+    def expire_topic(self, ends: Mapping[int, int]) -> int:
+        """Forget the jobs of a deleted topic, and return their number. `ends` has its last known ends."""
+        count = self._unfound or 0
+        for partition in [each for each in self.state.cursors if each != DEAD_LETTERS]:
+            end = max(ends.get(partition, 0), self.state.cursors[partition].offset)
+            count += self._count_before(partition, end)
+            self.reset(partition)
+        self._count_deleted(expired=count)
+        return count
+
+    def expire_letters(self) -> int:
+        """Forget the letters and redriven jobs of a deleted dead-letter topic, and return their number."""
+        # The stored number covers letters that this host has not read, and its own those of older brokers.
+        start = self.state.cursors.get(DEAD_LETTERS, Cursor(0)).offset
+        count = max(self.state.header.letters, self.letters.count(start, self.letters.scanned))
+        count += self._count_before(DEAD_LETTERS, start)
+        self.state.header.letters = 0
+        self.reset(DEAD_LETTERS)
+        self._count_deleted(expired=count)
+        return count
+
+    def pass_letters(self, count: int) -> None:
+        """Note that the read position in the dead-letter topic has passed this many letters."""
+        self.state.header.letters = max(0, self.state.header.letters - count)
+
+    def skip_to(self, partition: int, offset: int) -> None:
+        """Continue reading at `offset`, and count the unfinished records before it as discarded."""
+        if partition in self.state.cursors:
+            self.state.header.discarded += self._count_before(partition, offset)
+        self.reset(partition, Cursor(offset))
+
+    def _count_before(self, partition: int, offset: int) -> int:
+        """Return the number of unfinished and unread records before an offset."""
+        ranges = self.state.between(partition, 0, offset)
+        lists = (behind for (number, _), behind in self.blocked.items() if number == partition)
+        return (
+            sum(each.end - each.start for each in ranges if each.state != PARKED)
+            + sum(bisect_left(behind[::2], offset) for behind in lists)
+            + max(0, offset - self.state.cursors.get(partition, Cursor(offset)).offset)
+        )
 
     def _count_deleted(self, *, expired: int = 0, superseded: int = 0) -> None:
         self.outcomes.update(expired=expired, superseded=superseded)
@@ -445,7 +488,12 @@ class Dispatcher:
             first, stop = bisect_left(offsets, start), bisect_left(offsets, limit)
             index = self._admit(turn, partition, frame, offsets[:stop], first=first, share=share)
             end = offsets[index] if index < stop else min(frame.next_offset, limit)
-            if is_live and frame.is_data and (missing := (end - start) - (index - first)):
+            if not is_live:
+                expected = max(index - first, self.letters.count(start, min(end, self.letters.scanned)))
+                self.pass_letters(expected)
+            else:
+                expected = end - start if frame.is_data else 0
+            if (missing := expected - (index - first)) > 0:
                 self._count_deleted(superseded=missing)
             self.state.set_cursor(partition, Cursor(end, frame.leader_epoch))
             turn.records_left -= 1
@@ -489,7 +537,7 @@ class Dispatcher:
         The new leases copy their counts and key from the range `like`, which is empty for new records.
         """
         partition, _, _, _, failures, losses, _, key, history = like
-        offsets = offsets[: _room_for(worker, frame)]
+        offsets = offsets[: frame.fitting(offsets[: worker.room], worker.room_bytes)]
         for start, end in consecutive(offsets):
             self.state.put(
                 Range(partition, start, end, worker.number, failures, losses, turn.now_ms, key, history)
@@ -506,7 +554,8 @@ class Dispatcher:
         """
         worker, state = self._workers.next(), self.state
         number, offsets, keys, now_ms = worker.number, frame.offsets, frame.keys, turn.now_ms
-        stop = index + min(count, _room_for(worker, frame), self._limits.ranges - state.range_count)
+        count = min(count, worker.room, self._limits.ranges - state.range_count)
+        stop = index + frame.fitting(offsets[index : index + count], worker.room_bytes)
         end = index
         while end < stop and (partition, keys[end]) not in state.heads:
             state.put(
@@ -521,7 +570,9 @@ class Dispatcher:
     def _note_grant(
         self, turn: Turn, worker: Worker, grant: Grant, offsets: Sequence[int], *, is_new: bool
     ) -> None:
-        size_bytes = len(offsets) * grant.frame.record_bytes
+        size_bytes = grant.frame.weigh(offsets)
+        if not is_new and grant not in turn.grants:  # A small retry may need a large batch decoded.
+            turn.bytes_left -= grant.frame.decoded_bytes // 8
         turn.grants.setdefault(grant, []).extend(offsets)
         turn.records_left -= len(offsets)
         turn.bytes_left -= size_bytes
@@ -606,8 +657,3 @@ class Dispatcher:
         del self._rebuilding[partition]
         for run in self._runs_in_state(PARKED, partition, 0, cursor):
             self._pass_keys_on(run)
-
-
-def _room_for(worker: Worker, frame: Frame) -> int:
-    """Return how many of the batch's records the worker can take. The last may exceed its room in bytes."""
-    return min(worker.room, -(-worker.room_bytes // frame.record_bytes))

@@ -5,11 +5,14 @@ This module performs no I/O.
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
+from itertools import accumulate
+from operator import add, length_hint
 
 from crc32c import crc32c
 
@@ -53,6 +56,16 @@ class _Decoded:
     def keys(self) -> Sequence[int]:
         keys = self.columns.keys or [None] * len(self.columns)
         return [NO_KEY if key is None else crc32c(key) + 1 for key in keys]
+
+    @cached_property
+    def positions(self) -> Sequence[int]:
+        """The size of the keys, values and headers before each record, and then of all."""
+        columns = self.columns
+        sizes = list(map(length_hint, columns.values))  # None has the length 0.
+        for index, headers in columns.headers.items():
+            sizes[index] += sum(len(name) + length_hint(value) for name, value in headers)
+        totals = sizes if columns.keys is None else map(add, sizes, map(length_hint, columns.keys))
+        return array("q", accumulate(totals, initial=0))
 
 
 class DecodedFrames:
@@ -135,10 +148,21 @@ class Frame:
                 return FRAME_HEADER_BYTES + len(decompress(self._codec, payload, max_bytes=MAX_RECORDS_BYTES))
         return self.size_bytes
 
-    @property
-    def record_bytes(self) -> int:
-        """The average decoded size of a record."""
-        return -(-self.decoded_bytes // self._count)
+    def weigh(self, offsets: Sequence[int]) -> int:
+        """Return the decoded size of the records at these ascending offsets."""
+        if len(offsets) in (0, self._count) or self.decoded_bytes <= SMALL_FRAME_BYTES:
+            return -(-self.decoded_bytes * len(offsets) // self._count)
+        positions, indexes = self._decoded.get(self).positions, self._indexes(offsets)
+        shared_bytes = max(1, -(-(self.decoded_bytes - positions[-1]) * len(offsets) // self._count))
+        if isinstance(indexes, range):
+            return shared_bytes + positions[indexes.stop] - positions[indexes.start]
+        return shared_bytes + sum(positions[index + 1] - positions[index] for index in indexes)
+
+    def fitting(self, offsets: Sequence[int], room_bytes: int) -> int:
+        """Return how many of the records at these ascending offsets fit. The last may exceed the room."""
+        if self.decoded_bytes <= room_bytes:
+            return len(offsets)
+        return bisect_left(range(len(offsets)), room_bytes, key=lambda count: self.weigh(offsets[:count]))
 
     def decode(self) -> RecordColumns:
         return decode_batch(LogSegment.FromString(self._data).batches[0], check=False, null_headers=True)
@@ -157,12 +181,15 @@ class Frame:
                 return self._slice(offsets)
         return self._data
 
+    def _indexes(self, offsets: Sequence[int]) -> Sequence[int]:
+        present = self.offsets
+        first = bisect_left(present, offsets[0])
+        if present[first + len(offsets) - 1] == offsets[-1]:
+            return range(first, first + len(offsets))
+        return [bisect_left(present, offset) for offset in offsets]
+
     def _slice(self, offsets: Sequence[int]) -> bytes:
-        columns = self._columns
-        first = bisect_left(columns.offsets, offsets[0])
-        indexes: Sequence[int] = range(first, first + len(offsets))
-        if columns.offsets[indexes[-1]] != offsets[-1]:
-            indexes = [bisect_left(columns.offsets, offset) for offset in offsets]
+        columns, indexes = self._columns, self._indexes(offsets)
         keys, headers = columns.keys, columns.headers
         values = [columns.values[index] for index in indexes]
         is_large = self._codec is not Codec.NONE and sum(map(len, filter(None, values))) > 64 * KIB

@@ -307,7 +307,7 @@ class HostedQueue:
         for (member_id, partition, frame, failures, losses, crashes), offsets in turn.grants.items():
             offsets.sort()
             link, data = self.links[member_id], frame.with_only(offsets)
-            decoded_bytes = len(offsets) * frame.record_bytes
+            decoded_bytes = frame.weigh(offsets)
             link.quota.charge_bytes(len(data))
             link.leased_bytes += decoded_bytes
             response, size_bytes = pending.pop(member_id) if member_id in pending else (MemberResponse(), 0)
@@ -369,8 +369,8 @@ class HostedQueue:
         image, header = self._environment.topics.image, self.state.header
         if _is_gone(image, header.topic_id):
             self._topic_deleted()
-        if _is_gone(image, header.dead_letters_id):
-            self.dispatcher.reset(DEAD_LETTERS)
+        if _is_gone(image, header.dead_letters_id) and self._remove_holders(DEAD_LETTERS, 0):
+            self._log_expired(self.dispatcher.expire_letters(), self.definition.dead_letters)
             header.dead_letters_id, header.redrive_offset = b"", 0
         header.topic_id = header.topic_id or image.topic_ids.get(self.definition.topic, b"")
         header.dead_letters_id = header.dead_letters_id or image.topic_ids.get(
@@ -384,8 +384,8 @@ class HostedQueue:
         self.reader.follow(topic_ids)
 
     def _topic_deleted(self) -> None:
-        for partition in [each for each in self.state.cursors if each != DEAD_LETTERS]:
-            self.dispatcher.reset(partition)
+        ends = {partition: source.high_watermark for partition, source in self.reader.sources.items()}
+        self._log_expired(self.dispatcher.expire_topic(ends), self.definition.topic)
         self.state.header.topic_id = b""
         self.links = {}
         error = UnknownTopicError(f"topic {self.definition.topic} of queue {self.group.name} was deleted")
@@ -403,26 +403,35 @@ class HostedQueue:
         self.wake()
 
     def log_start_moved(self, partition: int, offset: int) -> None:
-        if count := self.dispatcher.expire(partition, offset):
+        self._log_expired(self.dispatcher.expire(partition, offset), self.name_of(partition))
+
+    def _log_expired(self, count: int, where: str) -> None:
+        if count:
             message = "queue %s never finished %d records of %s, which were deleted from the topic"
-            _logger.warning(message, self.group.name, count, self.name_of(partition))
+            _logger.warning(message, self.group.name, count, where)
 
     def truncated(self, partition: int, end: Cursor) -> None:
         """Move the queue's read position back after a partition's log was truncated."""
-        # Members that hold truncated records are removed from the group. They could otherwise acknowledge the
-        # new records at those offsets.
         message = "%s was truncated, so queue %s continues at offset %d"
         _logger.warning(message, self.name_of(partition), self.group.name, end.offset)
         if partition == DEAD_LETTERS:
             self.state.header.redrive_offset = min(self.state.header.redrive_offset, end.offset)
+        if self._remove_holders(partition, end.offset):  # Otherwise the reader reports the truncation again.
+            self.dispatcher.truncate(partition, end)
+
+    def _remove_holders(self, partition: int, offset: int) -> bool:
+        """Remove the members that hold records from `offset` on, and return whether that has succeeded.
+
+        Those records no longer exist, and the members could otherwise settle new ones at the same offsets.
+        """
         try:
-            for member_id in self.dispatcher.holders_from(partition, end.offset):
+            for member_id in self.dispatcher.holders_from(partition, offset):
                 if member_id in self.group.members:
                     self._membership.leave(self.group.name, member_id, LeaveGroup(reason=DISCONNECTED))
-        except StreamkeepError as error:  # The reader will report the truncation again.
+        except StreamkeepError as error:
             _logger.info("could not remove a member of queue %s, will retry: %s", self.group.name, error)
-        else:
-            self.dispatcher.truncate(partition, end)
+            return False
+        return True
 
     def name_of(self, partition: int) -> str:
         topic = self.definition.dead_letters if partition == DEAD_LETTERS else self.definition.topic

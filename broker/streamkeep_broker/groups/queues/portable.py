@@ -68,7 +68,10 @@ def check_state(change: QueueChange, partition_count: int, *, orders_by_key: boo
         sum(change.lengths) <= 2 * Limits().records and all(change.lengths), "its ranges have bad lengths"
     )
     _require(
-        all(0 <= each < _MAX_TOTAL for each in (*totals, change.redrive_offset, *ends.values())),
+        all(
+            0 <= each < _MAX_TOTAL
+            for each in (*totals, change.letters, change.redrive_offset, *ends.values())
+        ),
         "a count or an offset is out of range",
     )
     _require(
@@ -110,6 +113,7 @@ def import_state(state: QueueState, change: QueueChange, topic_id: bytes, dead_l
         topic_id=topic_id,
         dead_letters_id=dead_letters_id or state.header.dead_letters_id,
         redrive_offset=change.redrive_offset if dead_letters_id else state.header.redrive_offset,
+        letters=change.letters if dead_letters_id else state.header.letters,
         worked_in_mirror=0,
     )
     kept = set() if dead_letters_id else {DEAD_LETTERS}

@@ -245,6 +245,7 @@ class Queues:
                 )
             state.set_cursor(DEAD_LETTERS, Cursor(end.offset))
             state.header.discarded += count
+            queue.dispatcher.pass_letters(count)
             queue.reader.restart(DEAD_LETTERS)
         state.header.redrive_offset = max(state.header.redrive_offset, end.offset)
         queue.flush()
@@ -264,7 +265,7 @@ class Queues:
             return
         for key, value in changes:
             if value is not None and key.offset.topic_id == queue.state.header.topic_id:
-                queue.dispatcher.reset(key.offset.partition, Cursor(value.offset.offset))
+                queue.dispatcher.skip_to(key.offset.partition, value.offset.offset)
                 queue.reader.restart(key.offset.partition)
         queue.flush()
 

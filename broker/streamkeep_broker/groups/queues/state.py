@@ -116,6 +116,7 @@ class Header:
     discarded: int = 0
     blocked: int | None = None
     worked_in_mirror: int = 0
+    letters: int = 0
 
 
 _EXTENDED_FIELDS = (
@@ -123,6 +124,7 @@ _EXTENDED_FIELDS = (
     "discarded",
     "blocked",
     "worked_in_mirror",
+    "letters",
     "crashes",
     "suspicions",
     "tried",

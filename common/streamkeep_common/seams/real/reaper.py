@@ -24,7 +24,7 @@ def kill_group(pid: int) -> None:
 
 
 class Reaper:
-    """The children that must not outlive this process. Each must lead a process group. Thread-safe."""
+    """The children that must not outlive this process. Each is killed with its group. Thread-safe."""
 
     def __init__(self) -> None:
         self._pids: set[int] = set()
@@ -79,6 +79,8 @@ def _watch(parent_pid: int) -> None:
         elif os.getppid() != parent_pid:  # A forked copy of the parent keeps the pipe open.
             break
     for pid in pids:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, signal.SIGKILL)  # A child that is still starting leads no group yet.
         kill_group(pid)
 
 
