@@ -88,7 +88,7 @@ class BrokerMetrics:
             logs.producer_limit.count
         )
         gauge(
-            "evicted_producer_ids", "Producers forgotten since startup because of max_producer_ids"
+            "evicted_producer_ids", "Producers evicted since startup because of max_producer_ids"
         ).set_function(lambda: logs.producer_limit.evicted)
         gauge("orphaned_logs", "Logs that are kept although the cluster no longer knows them").set_function(
             lambda: sum(len(each.orphaned) for each in logs.open_directories)

@@ -234,6 +234,9 @@ class Sender:
         if verdict is Verdict.RECORDS_MISSING and isinstance(error, OutOfOrderSequenceError):
             message = "the leader of %s-%s is missing acknowledged records: %s"
             _logger.error(message, queue.topic, queue.partition, error)
+        elif verdict is Verdict.RECORDS_MISSING and sent.batch.unrefused > 1:
+            message = "records for %s-%s may be stored twice, because an earlier attempt got no response: %s"
+            _logger.warning(message, queue.topic, queue.partition, error)
         return not had_gap
 
     def _fail(self, queue: PartitionQueue, batches: list[Batch], error: StreamkeepError) -> None:

@@ -1,8 +1,9 @@
 """Keeps the number of producers that a broker remembers within `max_producer_ids`.
 
-The producers that wrote least recently are forgotten, exactly as if they had expired. That cannot drop a
-record: a batch counts as a duplicate only because of what is remembered, so a forgotten producer's next batch
-is either stored or refused.
+The producers that wrote least recently are evicted. They may still be waiting for a response, so their
+batches stay in memory, packed, and their retries are still recognized. After many more evictions they are
+forgotten, exactly as if they had expired. That cannot drop a record: a batch counts as a duplicate only
+because of what is remembered, so a forgotten producer's next batch is either stored or refused.
 
 This module performs no I/O.
 """
@@ -17,6 +18,9 @@ from streamkeep_broker.log.producers.producer_states import ProducerStates
 
 PARTITION_SHARE = 10
 """One partition may have this fraction of the limit, because each segment roll writes out its producers."""
+
+GENERATION_LIMITS = 2
+"""An evicted producer is kept until at least this many times `limit` later batches have been evicted."""
 
 
 class HasProducers(Protocol):
@@ -34,6 +38,8 @@ class ProducerLimit:
         self._now_ms = now_ms
         self._room = limit
         """How many producers may appear before they must be counted again."""
+        self._packed = 0
+        """How many batches have been evicted in the current generation."""
 
     def count(self) -> int:
         """Return the number of remembered producers, counting each once for every partition."""
@@ -73,9 +79,17 @@ class ProducerLimit:
             for producer_id, last in log.producers.forgettable(now_ms)
         ]
         candidates.sort(key=itemgetter(0, 1))
+        if self._packed >= GENERATION_LIMITS * self._limit:
+            self._age()
         for _, _, producers, producer_id in candidates[:excess]:
-            producers.forget(producer_id)
+            self._packed += producers.evict(producer_id)
             self.evicted += 1
+
+    def _age(self) -> None:
+        self._packed = 0
+        for log in self._logs:
+            if log.producers.evicted is not None:
+                log.producers.evicted.age()
 
 
 def _step(limit: int) -> int:

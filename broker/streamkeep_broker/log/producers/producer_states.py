@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from streamkeep_broker.log.producers.evicted_producers import EvictedProducers
 from streamkeep_broker.log.producers.transaction_states import OpenTransaction, TransactionStates
 from streamkeep_common.errors import (
     ConcurrentTransactionsError,
@@ -76,11 +77,12 @@ class ProducerState:
 class ProducerStates:
     """The epochs, recent batches and transactions of all producers that have written to one partition."""
 
-    __slots__ = ("_states", "transactions")
+    __slots__ = ("_states", "evicted", "transactions")
 
     def __init__(self) -> None:
         self._states: dict[int, ProducerState] = {}
         self.transactions = TransactionStates()
+        self.evicted: EvictedProducers | None = None
 
     def __len__(self) -> int:
         return len(self._states)
@@ -89,6 +91,14 @@ class ProducerStates:
     def by_id(self) -> dict[int, ProducerState]:
         """The producers, in the order in which they first appeared. Callers must not modify this."""
         return self._states
+
+    def find(self, producer_id: int) -> ProducerState | None:
+        """Return a producer's state, or a copy of it if the producer was evicted."""
+        state = self._states.get(producer_id)
+        if state is None and self.evicted is not None and (found := self.evicted.get(producer_id)):
+            epoch, batches = found
+            return ProducerState(epoch, [StoredBatch(*each) for each in batches])
+        return state
 
     def check(
         self,
@@ -108,7 +118,7 @@ class ProducerStates:
         older epoch), DuplicateSequenceError (a duplicate too old to locate) or OutOfOrderSequenceError (a
         gap).
         """
-        state = self._states.get(producer_id)
+        state = self._states.get(producer_id) or self.find(producer_id)
         if state is None:
             if base_sequence:
                 raise UnknownProducerError(
@@ -133,8 +143,9 @@ class ProducerStates:
         transaction lacks its marker, and InvalidBatchError for a non-transactional batch inside a
         transaction.
         """
-        if self.has_reached(producer_id, producer_epoch + 1):
-            raise _fenced(producer_id, self._states[producer_id].epoch, producer_epoch)
+        state = self.find(producer_id)
+        if state is not None and state.epoch > producer_epoch:
+            raise _fenced(producer_id, state.epoch, producer_epoch)
         transaction = self.transactions.open.get(producer_id)
         if transaction is None:
             return
@@ -154,13 +165,14 @@ class ProducerStates:
         `client_epoch` is the producer epoch that the client sends. The result is 0 if the log has nothing
         from that epoch or a later one.
         """
-        if not self.has_reached(producer_id, client_epoch):
+        state = self.find(producer_id)
+        if state is None or state.epoch < client_epoch:
             return 0
-        return _after(self._states[producer_id].batches[-1].last_sequence)
+        return _after(state.batches[-1].last_sequence)
 
     def has_reached(self, producer_id: int, producer_epoch: int) -> bool:
         """Whether the log has a batch or marker of the producer with this epoch or a later one."""
-        state = self._states.get(producer_id)
+        state = self.find(producer_id)
         return state is not None and state.epoch >= producer_epoch
 
     def record(
@@ -182,6 +194,8 @@ class ProducerStates:
             append_time_ms,
         )
         state = self._states.get(producer_id)
+        if state is None and (state := self.find(producer_id)) is not None:
+            self._states[producer_id] = state
         if state is None or state.epoch != producer_epoch:
             self._states[producer_id] = ProducerState(producer_epoch, [batch])
             return
@@ -231,6 +245,7 @@ class ProducerStates:
         producer ids can collide with this cluster's. A producer with an open transaction is kept, so that the
         transaction can be aborted.
         """
+        self.evicted = None
         for producer_id, state in list(self._states.items()):
             if later := [batch for batch in state.batches if batch.base_offset >= offset]:
                 state.batches = later
@@ -243,7 +258,9 @@ class ProducerStates:
         for producer_id in [
             each for each, last in self.forgettable(now_ms) if last.append_time_ms < oldest_ms
         ]:
-            self.forget(producer_id)
+            del self._states[producer_id]
+        if self.evicted is not None and self.evicted.expire(oldest_ms):
+            self.evicted = None
 
     def forgettable(self, now_ms: int) -> Iterator[tuple[int, StoredBatch]]:
         """Yield the id and the last batch of each producer that may be forgotten.
@@ -257,8 +274,13 @@ class ProducerStates:
             if not is_fence and producer_id not in self.transactions.open:
                 yield producer_id, last
 
-    def forget(self, producer_id: int) -> None:
-        del self._states[producer_id]
+    def evict(self, producer_id: int) -> int:
+        """Pack a producer's state and leave it out of snapshots. Returns the number of its batches."""
+        state = self._states.pop(producer_id)
+        if self.evicted is None:
+            self.evicted = EvictedProducers()
+        self.evicted.add(producer_id, state.epoch, state.batches)
+        return len(state.batches)
 
 
 def _fenced(producer_id: int, known_epoch: int, epoch: int) -> ProducerFencedError:

@@ -277,7 +277,7 @@ class Leadership:
         Raises DuplicateSequenceError if those offsets are no longer known, and ReadOnlyTopicError for any
         batch that is not a duplicate.
         """
-        state = self._log.producers.by_id.get(batch.producer_id)
+        state = self._log.producers.find(batch.producer_id)
         # A copied batch may have the same producer id and sequence as a local producer's new batch.
         if state is None or any(each.base_offset not in read_only.local_offsets for each in state.batches):
             raise read_only_error(self._log.topic, read_only.record)
@@ -314,7 +314,7 @@ class Leadership:
         match the producer's open transaction.
         """
         producers = self._log.producers
-        if converted is not None and batch.producer_id not in producers.by_id:
+        if converted is not None and producers.find(batch.producer_id) is None:
             # A Kafka producer may have no id, or may fail permanently if told that its state has expired.
             return None
         if producers.transactions.open:

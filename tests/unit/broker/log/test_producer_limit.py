@@ -42,10 +42,38 @@ def test_short_lived_producers_stay_within_both_limits_and_do_not_evict_a_steady
 
 def test_a_forgotten_producer_is_told_so_and_may_start_again():
     logs = Logs(1)
-    for producer_id in range(1, 200):
+    for producer_id in range(1, 5 * LIMIT):
         logs.write(0, producer_id)
+        assert len(logs.logs[0].producers.evicted or ()) <= 4.1 * LIMIT
     with pytest.raises(UnknownProducerError):
         logs.write(0, 1, sequence=1)
+    logs.write(0, 1)
+
+
+@pytest.mark.parametrize("partitions", [1, 50])
+def test_every_retry_of_an_evicted_producer_is_a_duplicate(partitions):
+    logs, rng = Logs(partitions), random.Random(1)
+    ids, written = rng.sample(range(1, 10**6), 6 * LIMIT), []
+    for producer_id in ids:
+        number = rng.randrange(partitions)
+        logs.write(number, producer_id)
+        logs.write(number, producer_id, sequence=1)
+        written.append((logs.logs[number].producers, producer_id, logs.now_ms))
+        producers, retrying, offset = rng.choice(written[-LIMIT:])
+        assert producers.check(retrying, 0, 1, 1).base_offset == offset
+        assert producers.check(retrying, 0, 2, 1) is None
+        assert producers.check(retrying, 0, 0, 1).base_offset == offset - 1
+
+
+def test_a_producer_that_is_evicted_twice_goes_on_from_its_latest_batch_until_it_expires():
+    logs = Logs(1)
+    for sequence in range(30):
+        logs.write(0, 1, sequence)
+        for number in range(150):
+            logs.write(0, 100 + 150 * sequence + number)
+        assert 1 not in logs.logs[0].producers.by_id
+        assert logs.logs[0].producers.check(1, 0, max(sequence - 4, 0), 1) is not None
+    logs.logs[0].producers.expire(logs.now_ms, 120)
     logs.write(0, 1)
 
 
