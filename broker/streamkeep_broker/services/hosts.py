@@ -159,6 +159,7 @@ class Hosts:
             clock=self._clock,
             retention_clock=self._retention_clock,
             expiration_ms=self._settings.transactional_id_expiration_ms,
+            max_ids=self._settings.max_transactional_ids,
             next_producer_id=next_producer_id,
             send_markers=MarkerSender(self._peers, clock=self._clock, rng=rng).send,
             on_failure=on_failure,

@@ -25,6 +25,7 @@ from streamkeep_broker.transactions.commit_hold import CommitHold
 from streamkeep_broker.transactions.participants import Participant, unpack
 from streamkeep_common.authorization.producer_ids import unbound_producer_id
 from streamkeep_common.errors import (
+    InvalidRequestError,
     NotLeaderError,
     RestorePointUnavailableError,
     StreamkeepError,
@@ -33,7 +34,11 @@ from streamkeep_common.errors import (
 )
 from streamkeep_common.seams import Clock
 from streamkeep_common.tasks import run_watched
-from streamkeep_common.topics import TRANSACTIONS_TOPIC, partition_of_transactional_id
+from streamkeep_common.topics import (
+    TRANSACTIONS_PARTITIONS,
+    TRANSACTIONS_TOPIC,
+    partition_of_transactional_id,
+)
 from streamkeep_proto.v1.transactions_pb2 import (
     ABORTED_BY_TIMEOUT,
     TRANSACTION_ONGOING,
@@ -47,6 +52,10 @@ MARKER_WAIT_S = 2.0
 EXPIRY_S = 60.0
 """The interval between scans for expired transactional ids."""
 RECORDS_AT_ONCE = 1_000
+CROWDED_SHARE = 0.8
+CROWDED_EXPIRATION_MS = 3_600_000
+"""How long an unused id is kept while its partition has over CROWDED_SHARE of its limit. It must outlast a
+producer's retries of a commit, whose outcome is forgotten with the id."""
 
 _logger = logging.getLogger(__name__)
 
@@ -59,6 +68,8 @@ class TransactionEnvironment:
     retention_clock: RetentionClock
     expiration_ms: int
     """How long an unused transactional id is kept."""
+    max_ids: int = 100_000
+    """The most transactional ids in all partitions together."""
     next_producer_id: Callable[[str], Awaitable[int]]
     """Returns an unused producer id for a transactional id."""
     send_markers: Callable[[TransactionRecord, dict[Participant, None]], Awaitable[None]]
@@ -84,6 +95,7 @@ class TransactionShard:
         self.store = Store(log)
         self.records: dict[str, TransactionRecord] = {}
         self._environment = environment
+        self._max_ids = environment.max_ids // TRANSACTIONS_PARTITIONS
         self._clock = environment.clock
         self._retention_clock = environment.retention_clock
         self._deadlines_s: dict[str, float] = {}
@@ -125,6 +137,8 @@ class TransactionShard:
         async with self.store.confirmed():
             before = self.records.get(transactional_id)
             record = transition(before, context)
+            if before is None:
+                self._check_room(transactional_id)
             if record is not before:
                 self._write(transactional_id, record)
         return record, record is not before
@@ -183,6 +197,8 @@ class TransactionShard:
 
     async def expire(self) -> None:
         expiration_ms = self._environment.expiration_ms
+        if len(self.records) > CROWDED_SHARE * self._max_ids:
+            expiration_ms = min(expiration_ms, CROWDED_EXPIRATION_MS)
         now_ms = self._retention_clock.expiry_time_ms(expiration_ms)
         is_expired = partial(machine.is_expired, now_ms=now_ms, expiration_ms=expiration_ms)
         expired = [each for each, record in self.records.items() if is_expired(record)][:RECORDS_AT_ONCE]
@@ -197,6 +213,14 @@ class TransactionShard:
             completion.task.cancel()
 
     # --- internals ---
+
+    def _check_room(self, transactional_id: str) -> None:
+        if len(self.records) >= self._max_ids:
+            raise InvalidRequestError(
+                f"transactional id '{transactional_id}' is new, and its partition of {TRANSACTIONS_TOPIC} "
+                f"already has its share of max_transactional_ids={self._environment.max_ids}",
+                advice="Reuse transactional ids, raise the setting, or wait until some are idle for an hour.",
+            )
 
     async def _context(
         self, transactional_id: str, epoch_limit: int | None = None, least_producer_id: int = 0

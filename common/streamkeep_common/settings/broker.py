@@ -137,7 +137,7 @@ BROKER_SETTINGS = SettingsTable(
             "100000",
             "The maximum number of producers that the broker remembers, counted once for each partition, "
             "at up to 1 KiB each. One partition may have a tenth of them. Those that wrote least recently "
-            "are forgotten first.",
+            "are evicted first; about four times as many of their batches are kept, at 50 bytes each.",
         ),
         (
             "group_session_timeout_ms",
@@ -170,6 +170,14 @@ BROKER_SETTINGS = SettingsTable(
             duration(_MINUTE_MS, 10 * 365 * _DAY_MS),
             str(7 * _DAY_MS),
             "A transactional id expires after this long without a transaction. Default 7 days.",
+        ),
+        (
+            "max_transactional_ids",
+            Integer(160, 100_000_000),
+            "100000",
+            "The maximum number of transactional ids in the cluster, at about 1 KiB each. Each partition of "
+            "__transaction_state may have a sixteenth of them. Near that limit, ids expire after an hour "
+            "without a transaction; at the limit, new ids are refused.",
         ),
         (
             "replica_lag_ms",
@@ -284,6 +292,7 @@ class BrokerSettings(AuthorizationSettings):
     offset_retention_ms: int
     transaction_max_timeout_ms: int
     transactional_id_expiration_ms: int
+    max_transactional_ids: int
     replica_lag_ms: int
     replication_window_bytes: int
     replication_catch_up_rate_bytes: int

@@ -1,11 +1,13 @@
 """What a transactional producer promises, when all goes well and when it is misused or overtaken."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
 from streamkeep import errors
-from streamkeep_broker.transactions import machine
+from streamkeep_broker.transactions import host, machine
+from streamkeep_common.topics import partition_of_transactional_id
 from streamkeep_proto.v1.transactions_pb2 import TRANSACTION_PREPARE_COMMIT
 from tests.sim.transactions.stage import commit_one, play, staged, write_both
 
@@ -219,6 +221,22 @@ async def test_a_producer_whose_id_has_expired_loses_one_transaction_and_goes_on
         await commit_one(producer, b"first")
     await commit_one(producer, b"second")
     assert await stage.read() == [b"second"]
+
+
+@staged(max_transactional_ids="160")
+async def test_new_transactional_ids_are_refused_at_the_limit_until_idle_ones_expire(stage):
+    shard = partition_of_transactional_id("tx")
+    names = [name for name in map(str, range(1_000)) if partition_of_transactional_id(name) == shard]
+    producer = await stage.producer()
+    for name in names[:9]:
+        await (await stage.producer(name)).close()
+    with pytest.raises(errors.InvalidRequestError, match="max_transactional_ids=160"):
+        await stage.producer(names[9])
+    await commit_one(producer, b"known")
+    with patch.object(host, "CROWDED_EXPIRATION_MS", 30_000):
+        await stage.sleep(125)
+    await commit_one(await stage.producer(names[9]), b"new")
+    assert await stage.read() == [b"known", b"new"]
 
 
 def test_a_producer_gets_a_new_id_when_its_epochs_are_used_up(monkeypatch):
