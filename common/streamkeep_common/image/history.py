@@ -77,6 +77,13 @@ def first_id_since_recovery(image: ClusterImage) -> int:
     return next(since, image.next_producer_id)
 
 
+def recovery_time_ms(image: ClusterImage) -> int:
+    """Return when the earliest known term since the last forced recovery began, or 0 without one."""
+    if image.cluster_epoch <= 1:
+        return 0
+    return next((each.time_ms for each in image.terms if each.cluster_epoch == image.cluster_epoch), 0)
+
+
 def _has_diverged(terms: Sequence[TermStart], seen: MetadataPosition) -> bool:
     start = next((each for each in reversed(terms) if each.index <= seen.index), None)
     if start is None:

@@ -53,6 +53,7 @@ from streamkeep_common.errors import (
     raise_if_error,
 )
 from streamkeep_common.image import KAFKA_ADMIN_FEATURE_LEVEL, ClusterImage
+from streamkeep_common.image.history import recovery_time_ms
 from streamkeep_common.limits import ID_BYTES, TOPIC_ID_PREFIX_BYTES
 from streamkeep_proto.v1.groups_pb2 import (
     CommitFailure,
@@ -409,7 +410,13 @@ def _check_knows_topics(group: Group, image: ClusterImage) -> None:
 
     Reporting those offsets as missing would make the consumer skip or repeat records.
     """
-    unknown = {topic_id for topic_id, _ in group.offsets if topic_id not in image.topics}
+    # A topic that was lost in a forced recovery also has an index beyond the image's, but it will never come.
+    recovered_ms = recovery_time_ms(image)
+    unknown = {
+        topic_id
+        for (topic_id, _), committed in group.offsets.items()
+        if topic_id not in image.topics and committed.commit_time_ms >= recovered_ms
+    }
     if any(int.from_bytes(each[TOPIC_ID_PREFIX_BYTES:ID_BYTES]) > image.index for each in unknown):
         raise GroupLoadingError(
             "the group coordinator does not have metadata for a requested topic yet; try again"
