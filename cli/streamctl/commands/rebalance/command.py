@@ -75,7 +75,7 @@ def rebalance(
         _cancel(invocation, yes=yes, dry_run=dry_run)
         return
     proposal = ask(invocation, propose)
-    _show(invocation, proposal)
+    _show(invocation, proposal, is_dry=dry_run or not yes)
     proposal.check_room()
     if dry_run or not (proposal.moves or proposal.begun):
         return
@@ -93,7 +93,7 @@ def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
     confirm_change(invocation, question, yes=yes)
 
 
-def _show(invocation: Invocation, proposal: Proposal) -> None:
+def _show(invocation: Invocation, proposal: Proposal, *, is_dry: bool) -> None:
     from streamctl.commands.partition.planned import plan_summary, plan_table
 
     moves = proposal.planned_moves()
@@ -102,7 +102,7 @@ def _show(invocation: Invocation, proposal: Proposal) -> None:
     if proposal.begun:
         note(f"Already being moved, and counted at the target: {counted(len(proposal.begun), 'partition')}.")
     if moves:
-        note(plan_summary(moves, is_dry=True))
+        note(plan_summary(moves, is_dry=is_dry))
     elif not proposal.begun:
         note("The cluster is as even as its racks allow; there is nothing to move.")
 
