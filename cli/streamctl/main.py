@@ -93,7 +93,7 @@ SECTIONS = {
             "streamctl.commands.config:config",
             "Show the available and current settings of topics and servers.",
         ),
-        "log": LazyCommand("streamctl.commands.log:log", "Inspect and verify segment files."),
+        "log": LazyCommand("streamctl.commands.log:log", "Inspect, verify and restore segment files."),
         "bench": LazyCommand(
             "streamctl.commands.bench.command:bench", "Measure the cluster's throughput and latency."
         ),

@@ -540,6 +540,10 @@ SHAPES: Mapping[str, Shape] = {
     "whoami": {"principal": "text", "mechanism": "text"},
     "version": {"<part>": "text"},
     "produce": {"topic": "text?", "acknowledged": "number", "skipped": "number"},
+    "log restore": {
+        "topic": "text",
+        **dict.fromkeys(("partition", "records", "start_offset", "end_offset", "undecided"), "number"),
+    },
     "log verify": [{"path": "text", "position": "number", "offset": "number?", "problem": "text"}],
     "dev": [_PROCESS],
     "dev start": [_PROCESS],

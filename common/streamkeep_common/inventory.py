@@ -34,6 +34,8 @@ class Inventory(NamedTuple):
     broker_id: int
     directory_id: bytes
     logs: tuple[InventoryLog, ...]
+    orphaned: int = 0
+    """The number of orphaned logs, which are not among `logs`."""
 
 
 def to_json(inventory: Inventory) -> dict[str, Any]:
@@ -51,6 +53,7 @@ def from_json(data: Mapping[str, Any]) -> Inventory:
             broker_id=_number(data["broker_id"], 1, _MAX_INT32),
             directory_id=_id(data["directory_id"]),
             logs=tuple(map(_log, data["logs"])),
+            orphaned=_number(data.get("orphaned", 0), 0, _MAX_INT32),
         )
     except KeyError as error:
         raise ValueError(f"the field {error} is missing") from None

@@ -2,11 +2,13 @@
 
 import asyncio
 import shutil
+from subprocess import PIPE, STDOUT
 
 from click.testing import CliRunner
 
 from streamctl.main import cli
 from streamkeep import Admin, Consumer, Producer
+from tests.support.cli.program import STREAMCTL
 from tests.support.processes.cluster import Cluster
 
 
@@ -14,6 +16,15 @@ def streamctl(*words):
     result = CliRunner().invoke(cli, list(map(str, words)))
     assert result.exit_code == 0, result.stderr
     return result.stdout
+
+
+async def ask(cluster, *words):
+    """Run a command that needs the cluster, and return its exit code and everything that it printed."""
+    process = await asyncio.create_subprocess_exec(
+        *STREAMCTL, *map(str, words), "-b", cluster.bootstrap, stdout=PIPE, stderr=STDOUT
+    )
+    printed, _ = await process.communicate()
+    return process.returncode, printed.decode()
 
 
 async def stop(cluster):
@@ -72,3 +83,49 @@ async def test_a_cluster_is_restored_from_a_cold_backup_and_rebuilt_without_its_
         await start(cluster)
         await write(cluster, b"after the rebuild")
         assert await consume(cluster, 2) == [b"before the loss", b"after the rebuild"]
+
+
+async def read(cluster):
+    async with Consumer(cluster.bootstrap, isolation="read_committed") as consumer:
+        await consumer.assign([("orders", 0)])
+        records = []
+        while not records or records[-1][1] != b"last":
+            each = await anext(aiter(consumer))
+            records.append((each.key, each.value, list(each.headers), each.timestamp_ms))
+        return records
+
+
+async def write_every_kind(cluster):
+    async with Producer(cluster.bootstrap, transactional_id="tx") as producer:
+        for value in (b"committed", b"aborted", None):
+            transaction = await producer.begin_transaction()
+            await (await transaction.send("orders", value, key=b"k", headers=[("h", b"1"), ("h", None)]))
+            await (transaction.abort() if value == b"aborted" else transaction.commit())
+    await write(cluster, b"last")
+
+
+async def test_a_partition_that_moved_after_the_coordinators_copy_is_reported_and_restored(tmp_path):
+    async with Cluster(tmp_path, brokers=2) as cluster:
+        data_dir = tmp_path / "coordinator-1"
+        async with Admin(cluster.bootstrap) as admin:
+            await admin.create_topic("orders", partitions=1, replication_factor=1)
+            target = 3 - (await admin.describe_topic("orders")).partitions[0].leader
+            await write_every_kind(cluster)
+            shutil.copytree(data_dir, tmp_path / "copy")
+            await admin.reassign_partitions({("orders", 0): [target]})
+            while await admin.list_reassignments():
+                await asyncio.sleep(0.1)
+        written = await read(cluster)
+        assert [value for _, value, _, _ in written] == [b"committed", None, b"last"]
+        await stop(cluster)
+        shutil.rmtree(data_dir)
+        shutil.copytree(tmp_path / "copy", data_dir)
+        streamctl("coordinator", "recover", "--force-new-cluster", "--data-dir", data_dir, "--yes")
+        await start(cluster)
+
+        code, printed = await ask(cluster, "cluster", "health", "-o", "json")
+        assert code and "1 orphaned log may hold records" in printed and "(orders-0)" in printed
+        [orphan] = cluster.data_dir(target).glob("orders-0.*.orphaned")
+        code, printed = await ask(cluster, "log", "restore", orphan, "orders")
+        assert code == 0 and "Appended 3 records to orders:0" in printed, printed
+        assert await read(cluster) == written

@@ -31,7 +31,8 @@ def remove_strays(logs: LogManager, image: ClusterImage, broker_id: int) -> None
         if not was_known_to_cluster(log.key, logs.position_of(log), image):
             _logger.warning(
                 "setting %s aside as *%s: %s, but the entries that put it here may be lost, as after a "
-                "forced recovery. It may be the only copy of its records",
+                "forced recovery. It may be the only copy of its records, which `streamctl log restore` "
+                "can copy to a topic",
                 log.path,
                 ORPHANED_SUFFIX,
                 why,

@@ -33,6 +33,12 @@ class LogDirsService:
             total_bytes=directory.space.total,
             free_bytes=directory.space.free,
             replicas=[_replica(log) for log in self._logs if self._logs.directory_of(log) is directory],
+            orphaned_logs=sorted(
+                name
+                for each in self._logs.open_directories
+                if each.directory is directory
+                for name in each.orphaned
+            ),
         )
 
 

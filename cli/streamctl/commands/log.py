@@ -1,4 +1,4 @@
-"""`streamctl log`: dump and verify segment files. It is read-only and needs no broker."""
+"""`streamctl log`: dump and verify segment files, which needs no broker, and restore their records."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from streamctl.commands.log_restore import restore
 from streamctl.errors import CommandError
 from streamctl.invocation import Invocation, local_options, pass_invocation
 from streamctl.reports.table import Table
@@ -25,7 +26,10 @@ _path = click.argument("path", type=click.Path(exists=True, path_type=Path))
 
 @click.group(cls=NounGroup)
 def log() -> None:
-    """Inspect and verify segment files."""
+    """Inspect, verify and restore segment files."""
+
+
+log.add_command(restore)
 
 
 @log.command()

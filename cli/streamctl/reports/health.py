@@ -14,6 +14,7 @@ from streamctl.reports.problems import Lasting, Notice, Problem
 from streamctl.reports.quorum import member_state
 from streamctl.reports.topics import partition_state, required_isr_of
 from streamctl.reports.workloads import workload_problems
+from streamctl.text import counted
 from streamkeep import StreamkeepError, TopicPartition
 from streamkeep_proto.v1.broker_pb2 import BrokerLoad, LogDir, LogDirReplica, LogDirState
 from streamkeep_proto.v1.coordinator_pb2 import BrokerInfo, TopicInfo
@@ -21,6 +22,8 @@ from streamkeep_proto.v1.raft_pb2 import MEMBER_UNREACHABLE, DescribeQuorumRespo
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
+
+ORPHANS_NAMED = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +138,17 @@ def _of_brokers(found: ClusterState) -> Iterator[Problem]:
                 state = LogDirState.Name(each.state).lower().replace("_", "-")
                 reason = f": {each.reason}" if each.reason else ""
                 yield Problem("log-dir", f"{number}:{each.path}", f"{state}{reason}")
+            if each.orphaned_logs:
+                yield Lasting("log-dir", f"{number}:{each.path}", _orphans_problem(each.orphaned_logs))
+
+
+def _orphans_problem(names: Sequence[str]) -> str:
+    partitions = sorted({name.rsplit(".", 3)[0] for name in names})
+    listed = ", ".join(partitions[:ORPHANS_NAMED]) + (", ..." if len(partitions) > ORPHANS_NAMED else "")
+    return (
+        f"{counted(len(names), 'orphaned log')} may hold records that the cluster has lost in a recovery "
+        f"({listed}): copy them with `streamctl log restore`, then remove *.orphaned"
+    )
 
 
 def _of_partitions(topics: Sequence[TopicInfo]) -> Iterator[Problem]:

@@ -1199,6 +1199,7 @@ class LogDir(_message.Message):
     TOTAL_BYTES_FIELD_NUMBER: _builtins.int
     FREE_BYTES_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
+    ORPHANED_LOGS_FIELD_NUMBER: _builtins.int
     directory_id: _builtins.bytes
     """16 bytes, generated when the directory was first used."""
     path: _builtins.str
@@ -1215,6 +1216,10 @@ class LogDir(_message.Message):
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___LogDirReplica]:
         """The replicas in the directory, sorted by topic and partition."""
 
+    @_builtins.property
+    def orphaned_logs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names of the subdirectories with logs that a forced recovery has taken from this broker, sorted."""
+
     def __init__(
         self,
         *,
@@ -1225,10 +1230,11 @@ class LogDir(_message.Message):
         total_bytes: _builtins.int = ...,
         free_bytes: _builtins.int = ...,
         replicas: _abc.Iterable[Global___LogDirReplica] | None = ...,
+        orphaned_logs: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory_id", b"directory_id", "free_bytes", b"free_bytes", "path", b"path", "reason", b"reason", "replicas", b"replicas", "state", b"state", "total_bytes", b"total_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory_id", b"directory_id", "free_bytes", b"free_bytes", "orphaned_logs", b"orphaned_logs", "path", b"path", "reason", b"reason", "replicas", b"replicas", "state", b"state", "total_bytes", b"total_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -159,6 +159,7 @@ ASKING = {
     "quota list": "",
     "quota set": "User:u --requests 1",
     "quota remove": "User:u",
+    "log restore": ". t --partition 0",
     "offset list": "",
     "records count": "",
     "records delete": "t --before 5 --yes",

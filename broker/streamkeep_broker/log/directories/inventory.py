@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from streamkeep_broker.log.directories.identity import DirectoryRefusedError, read_identity
-from streamkeep_broker.log.directories.partition_name import parse_directory_name
+from streamkeep_broker.log.directories.partition_name import ORPHANED_SUFFIX, parse_directory_name
 from streamkeep_broker.log.directories.position_file import read_position
 from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
 from streamkeep_broker.log.segment.files import LEADER_EPOCHS_NAME
@@ -21,9 +21,10 @@ def take_inventory(disk: Disk, path: Path) -> Inventory:
     identity = read_identity(disk, path)
     if identity is None or not identity.cluster_id:
         raise DirectoryRefusedError(f"{path} is not a log directory of a broker that has joined a cluster.")
+    names = sorted(disk.list_directory(path))
     logs = [
         InventoryLog(parsed.topic, parsed.topic_id, parsed.partition, _leader_epoch(disk, path / name))
-        for name in sorted(disk.list_directory(path))
+        for name in names
         if (parsed := parse_directory_name(name)) is not None
     ]
     return Inventory(
@@ -33,6 +34,7 @@ def take_inventory(disk: Disk, path: Path) -> Inventory:
         broker_id=identity.broker_id,
         directory_id=identity.directory_id,
         logs=tuple(logs),
+        orphaned=sum(name.endswith(ORPHANED_SUFFIX) for name in names),
     )
 
 

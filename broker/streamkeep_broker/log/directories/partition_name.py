@@ -21,6 +21,7 @@ _MAX_TOPIC_CHARACTERS = 190
 _MAX_PARTITION = 2**31 - 1
 _CUT_MARK = "~"  # not valid in topic names
 _PATTERN = re.compile(r"(?P<topic>[a-zA-Z0-9._-]+~?)-(?P<partition>[0-9]{1,10})\.(?P<id>[0-9a-f]{32})")
+_SET_ASIDE = re.compile(r"(?P<name>.+)\.[0-9]+\.(?:damaged|misplaced|orphaned)")
 
 
 class PartitionName(NamedTuple):
@@ -51,3 +52,9 @@ def parse_directory_name(name: str) -> PartitionName | None:
     if match is None or int(match["partition"]) > _MAX_PARTITION:
         return None
     return PartitionName(match["topic"], int(match["partition"]), bytes.fromhex(match["id"]))
+
+
+def parse_set_aside_name(name: str) -> PartitionName | None:
+    """Parse the name of a log that a broker has set aside. Return None for any other name."""
+    match = _SET_ASIDE.fullmatch(name)
+    return None if match is None else parse_directory_name(match["name"])

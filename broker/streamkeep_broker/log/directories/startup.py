@@ -150,7 +150,7 @@ def list_logs(disk: Disk, path: Path) -> Found:
             found.orphaned.append(name)
             _logger.warning(
                 "%s holds a log that the cluster no longer knows, and that may be the only copy of its "
-                "records; save what you need (`streamctl log dump`), then remove it",
+                "records; copy what you need with `streamctl log restore`, then remove it",
                 path / name,
             )
         elif name.endswith((DAMAGED_SUFFIX, MISPLACED_SUFFIX)):

@@ -178,5 +178,12 @@ def _show(invocation: Invocation, planned: ForcedRecovery) -> None:
             f"Coordinator {member['id']} at {member['address']} is dropped, along with any changes "
             "that only it had."
         )
+    note(
+        "Partitions that were created after this log's last entry are dropped, and those that were since "
+        "moved to other brokers, as by a rebalance, START EMPTY. Brokers keep their files as *.orphaned: "
+        "`streamctl cluster health` lists them, and `streamctl log restore` copies their records back. If "
+        "this is an old copy, `streamctl coordinator rebuild` keeps them in place instead, but loses all "
+        "settings and users."
+    )
     if planned.uncommitted:
         note(f"The last {planned.uncommitted} entries may never have been committed; recovery commits them.")

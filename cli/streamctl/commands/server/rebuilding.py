@@ -92,8 +92,14 @@ def rebuild(
     from streamkeep_coordinator.metadata import rebuild as rebuilding
 
     _check_address(address)
-    rebuilt = rebuilding.rebuild([each for source in sources for each in _of_source(source)])
+    inventories = [each for source in sources for each in _of_source(source)]
+    rebuilt = rebuilding.rebuild(inventories)
     _show(invocation, rebuilt)
+    if orphaned := sum(each.orphaned for each in inventories):
+        note(
+            f"The rebuild leaves out {counted(orphaned, 'orphaned log')} from an earlier recovery. Copy "
+            "their records with `streamctl log restore` once the cluster runs."
+        )
     if dry_run:
         note("Nothing was changed.")
         return

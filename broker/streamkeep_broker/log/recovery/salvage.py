@@ -1,0 +1,73 @@
+"""Reads the committed records in a partition directory that no broker uses, for `streamctl log restore`.
+
+It changes nothing and needs no broker. Blocking.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from streamkeep_broker.log.recovery.verify import Finding, read_segment
+from streamkeep_broker.log.segment.files import FULL_TRUNCATION_NAME, LOG_SUFFIX, REPLACE_NAME, offset_of
+from streamkeep_common.records.frame import ABORT, CONTROL, TRANSACTIONAL
+from streamkeep_common.seams import Disk
+from streamkeep_proto.v1.records_pb2 import RecordBatch
+
+
+class Salvage:
+    """One log, which the constructor reads once to check it and to find how its transactions ended.
+
+    Raises OSError, or ValueError if the directory is not a complete and undamaged log.
+    """
+
+    def __init__(self, disk: Disk, directory: Path) -> None:
+        names = sorted(disk.list_directory(directory))
+        self._disk = disk
+        self._segments = [
+            (base_offset, directory / name)
+            for name in names
+            if (base_offset := offset_of(name, LOG_SUFFIX)) is not None
+        ]
+        if not self._segments:
+            raise ValueError(f"{directory} contains no segment files (20 digits followed by {LOG_SUFFIX})")
+        if REPLACE_NAME in names or FULL_TRUNCATION_NAME in names:
+            raise ValueError(f"the segments in {directory} were being replaced; use another replica")
+        self.start_offset = self.end_offset = self._segments[0][0]
+        self.undecided = 0
+        """The number of records in transactions whose end is not in this log."""
+        self._left_out: set[int] = set()
+        """The base offsets of the batches that are aborted or undecided."""
+        self._survey()
+
+    def committed(self) -> Iterator[RecordBatch]:
+        """Yield the batches that a consumer with read_committed would get records from."""
+        for batch in self._batches():
+            is_data = batch.record_count and not batch.attributes & CONTROL
+            if is_data and batch.base_offset not in self._left_out:
+                yield batch
+
+    def _survey(self) -> None:
+        unfinished: dict[int, dict[int, int]] = {}  # record counts, by producer id and base offset
+        for batch in self._batches():
+            self.end_offset = batch.base_offset + batch.last_offset_delta + 1
+            if batch.attributes & CONTROL:
+                ended = unfinished.pop(batch.producer_id, {})
+                if batch.attributes & ABORT:
+                    self._left_out.update(ended)
+            elif batch.attributes & TRANSACTIONAL:
+                unfinished.setdefault(batch.producer_id, {})[batch.base_offset] = batch.record_count
+        for counts in unfinished.values():
+            self._left_out.update(counts)
+            self.undecided += sum(counts.values())
+
+    def _batches(self) -> Iterator[RecordBatch]:
+        expected = self.start_offset
+        for base_offset, path in self._segments:
+            if base_offset != expected:
+                raise ValueError(f"the segment before {path} ends at offset {expected - 1}")
+            for item in read_segment(self._disk, path):
+                if isinstance(item, Finding):
+                    raise ValueError(f"{item}; use another replica, or `streamctl log dump`")
+                expected = item.batch.base_offset + item.batch.last_offset_delta + 1
+                yield item.batch

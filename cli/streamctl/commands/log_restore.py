@@ -1,0 +1,176 @@
+"""`streamctl log restore`, which appends the records of a set-aside log to a topic."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from streamctl.errors import CommandError
+from streamctl.invocation import Invocation, cluster_options, dry_run_option, pass_invocation
+from streamctl.reports.table import Table
+from streamctl.text import counted
+from streamctl.ui.output import emit, note
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep import Producer
+    from streamkeep_broker.log.recovery.salvage import Salvage
+    from streamkeep_common.records.decode import RecordColumns
+
+RECORDS_AT_ONCE = 2_000
+"""How many records may be sent before the command waits for their acknowledgements."""
+
+
+@dataclass(slots=True)
+class _Copy:
+    """The destination, and how far its records are acknowledged. `next_offset` is an offset in the source."""
+
+    topic: str
+    partition: int
+    next_offset: int
+    is_dry: bool
+    records: int = 0
+
+
+@click.command()
+@click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.argument("topic")
+@click.option(
+    "--partition",
+    type=click.IntRange(0, 2**31 - 1),
+    help="The partition to append to.  [default: the number in the directory's name]",
+)
+@click.option(
+    "--from-offset",
+    type=click.IntRange(0),
+    default=0,
+    metavar="OFFSET",
+    help="Leave out the log's earlier records.",
+)
+@dry_run_option
+@cluster_options
+@pass_invocation
+def restore(
+    invocation: Invocation,
+    /,
+    *,
+    directory: Path,
+    topic: str,
+    partition: int | None,
+    from_offset: int,
+    dry_run: bool,
+) -> None:
+    """Append the records of a partition's DIRECTORY, such as an orphaned log, to TOPIC.
+
+    Records keep their order, keys, headers and timestamps, and get new offsets. Those of aborted and
+    unfinished transactions are left out. The directory is not modified, so running the command twice, or for
+    two replicas of one partition, stores the records twice.
+
+    \b
+    streamctl log restore /var/lib/streamkeep/orders-3.*.orphaned orders --dry-run
+    """
+    from streamctl.connection import ask
+
+    number = _number_of(directory) if partition is None else partition
+    copy = _Copy(topic, number, from_offset, dry_run)
+    log = ask(invocation, lambda cluster: _run(invocation, cluster, directory.absolute(), copy))
+    data = {
+        "topic": topic,
+        "partition": number,
+        "records": copy.records,
+        "start_offset": log.start_offset,
+        "end_offset": log.end_offset,
+        "undecided": log.undecided,
+    }
+    columns = ("TOPIC", "PARTITION", "RECORDS", "LOG START", "LOG END", "UNDECIDED")
+    emit(invocation, data, Table(columns, [tuple(data.values())]))
+    if log.undecided:
+        note(
+            f"Left out, because their transaction has no end here: {counted(log.undecided, 'record')}. "
+            "`streamctl log dump --records` shows them."
+        )
+    note(
+        f"{'Would append' if dry_run else 'Appended'} {counted(copy.records, 'record')} to {topic}:{number}."
+    )
+
+
+def _number_of(directory: Path) -> int:
+    from streamkeep_broker.log.directories.partition_name import parse_directory_name, parse_set_aside_name
+
+    name = directory.resolve().name
+    parsed = parse_directory_name(name) or parse_set_aside_name(name)
+    if parsed is None:
+        raise click.UsageError(f"the name of {directory} has no partition number; pass --partition")
+    return parsed.partition
+
+
+async def _run(invocation: Invocation, cluster: Cluster, directory: Path, copy: _Copy) -> Salvage:
+    from streamkeep import Producer
+    from streamkeep_broker.log.recovery.salvage import Salvage
+    from streamkeep_common.seams.real.disk import RealDisk
+
+    found = await cluster.admin.describe_topic(copy.topic)
+    if found.internal:
+        raise CommandError(f"{copy.topic} is an internal topic, which only brokers write")
+    if copy.partition >= len(found.partitions):
+        raise CommandError(
+            f"{copy.topic} has no partition {copy.partition}; add partitions, or pass --partition"
+        )
+    try:
+        log = Salvage(RealDisk(), directory)
+    except ValueError as error:
+        raise CommandError(str(error)) from None
+    timeout_ms = round(invocation.stall_timeout_s * 1_000)
+    try:
+        async with Producer(cluster.client, delivery_timeout_ms=timeout_ms) as producer:
+            for chunk in _chunks(log, copy.next_offset):
+                await _append(producer, chunk, copy)
+    except BaseException:
+        if not copy.is_dry:
+            note(
+                f"Stopped after {counted(copy.records, 'record')}. Continue with --from-offset "
+                f"{copy.next_offset}; some of the records from there on may already be stored."
+            )
+        raise
+    return log
+
+
+def _chunks(log: Salvage, from_offset: int) -> Iterator[list[tuple[RecordColumns, int]]]:
+    """Yield lists of records, each given as its batch and its index there."""
+    from streamkeep_common.limits import MIB
+    from streamkeep_common.records.decode import decode_batch
+
+    chunk: list[tuple[RecordColumns, int]] = []
+    size_bytes = 0
+    for batch in log.committed():
+        columns = decode_batch(batch, check=False)
+        chunk += [(columns, index) for index in range(len(columns)) if columns.offsets[index] >= from_offset]
+        size_bytes += sum(len(value or b"") for value in columns.values)
+        if len(chunk) >= RECORDS_AT_ONCE or size_bytes >= 16 * MIB:
+            yield chunk
+            chunk, size_bytes = [], 0
+    yield chunk
+
+
+async def _append(
+    producer: Producer[bytes, bytes], chunk: list[tuple[RecordColumns, int]], copy: _Copy
+) -> None:
+    if not chunk:
+        return
+    if not copy.is_dry:
+        deliveries = await producer.send_many(
+            copy.topic,
+            [columns.values[index] for columns, index in chunk],
+            keys=[None if columns.keys is None else columns.keys[index] for columns, index in chunk],
+            headers=[columns.headers.get(index) for columns, index in chunk],
+            timestamps_ms=[columns.timestamps_ms[index] for columns, index in chunk],
+            partition=copy.partition,
+        )
+        await deliveries
+    columns, index = chunk[-1]
+    copy.records += len(chunk)
+    copy.next_offset = columns.offsets[index] + 1
