@@ -46,6 +46,7 @@ check: setup ## Check formatting, lint, types, import rules and generated stubs
 	$(BIN)/ruff format --check $(CODE)
 	$(BIN)/ruff check $(CODE)
 	$(BIN)/mypy
+	$(BIN)/python scripts/check_platforms.py
 	$(BIN)/lint-imports
 	$(BIN)/python scripts/protos.py --check
 

@@ -5,7 +5,6 @@ The file is replaced atomically, and only its owner can read it.
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
@@ -16,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from streamctl.errors import CommandError, ExitCode, did_you_mean
+from streamkeep_common.platforms import flush_directory, flush_file, locked_directory
 from streamkeep_common.text_files import text_of
 from streamkeep_local.xdg import base_directory
 
@@ -111,19 +111,13 @@ def changing(path: Path) -> Iterator[_Change]:
     try:
         path = Path(os.path.realpath(path))  # preserve a symbolic link
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        directory = os.open(path.parent, os.O_RDONLY)
+        with locked_directory(path.parent):
+            change = _Change(read_contexts(path))
+            yield change
+            _write(path, encode(change.contexts))
+            flush_directory(path.parent)
     except OSError as error:
         raise _unwritable(path, error) from error
-    try:
-        fcntl.flock(directory, fcntl.LOCK_EX)
-        change = _Change(read_contexts(path))
-        yield change
-        _write(path, encode(change.contexts))
-        os.fsync(directory)
-    except OSError as error:
-        raise _unwritable(path, error) from error
-    finally:
-        os.close(directory)
 
 
 @dataclass
@@ -157,7 +151,7 @@ def _write(path: Path, text: str) -> None:
         with open(descriptor, "w", encoding="utf-8") as file:
             file.write(text)
             file.flush()
-            os.fsync(descriptor)
+            flush_file(descriptor)
         Path(name).replace(path)
     except BaseException:
         Path(name).unlink(missing_ok=True)

@@ -5,12 +5,14 @@ A child that ignored SIGTERM would survive `multiprocessing.Pool.terminate`, whi
 
 from __future__ import annotations
 
-import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
+
+from streamkeep_common.platforms import at_fork
 
 _DEFAULTS = (signal.SIG_DFL, signal.default_int_handler)
 
@@ -59,11 +61,13 @@ def _restore(number: int) -> None:
 
 def _before_fork() -> None:
     # Python discards the signals that a child catches before its fork hooks have run, so they must wait.
-    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced))
+    if sys.platform != "win32":
+        _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, list(_replaced))
 
 
 def _after_fork() -> None:
-    signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
+    if sys.platform != "win32":
+        signal.pthread_sigmask(signal.SIG_SETMASK, _forking.mask)
 
 
 def _in_child() -> None:
@@ -72,4 +76,4 @@ def _in_child() -> None:
     _after_fork()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_in_child)
+at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_in_child)

@@ -36,8 +36,8 @@ EXITED_STATES = (ProcessState.DEAD, ProcessState.STOPPED)
 class ProcessRecord:
     """One process of a development cluster. `pid` is 0 if it has not been started or was stopped on request.
 
-    `boot_id` identifies the machine's boot, and `start_ticks` is the process's start time in clock ticks
-    since that boot, as in /proc. `arguments` are the arguments of the Python interpreter that runs it.
+    `boot_id` identifies the machine's boot, and `start_ticks` is the process's start time; `system.py`
+    explains both. `arguments` are the arguments of the Python interpreter that runs it.
     """
 
     role: str

@@ -31,26 +31,19 @@ async def stop_processes(records: Iterable[ProcessRecord]) -> list[ProcessRecord
 
 async def _end(record: ProcessRecord) -> bool:
     """Stop one process, and return whether it had to be killed."""
-    handle = processes.Handle.open(record)
-    if handle is None:
-        processes.reap(record.pid)
-        return False
-    try:
-        return await _terminate(handle)
-    finally:
-        handle.close()
-        processes.reap(record.pid)
-
-
-async def _terminate(handle: processes.Handle) -> bool:
-    handle.send(signal.SIGTERM)
-    handle.send(signal.SIGCONT)  # a paused process cannot handle the first signal
+    processes.send_signal(record, signal.SIGTERM)
+    processes.send_signal(record, signal.SIGCONT)  # a paused process cannot handle the first signal
     try:
         async with asyncio.timeout(STOP_GRACE_S):
-            await handle.ended()
+            await processes.ended(record)
     except TimeoutError:
-        handle.send(signal.SIGKILL)
-        async with asyncio.timeout(KILL_WAIT_S):
-            await handle.ended()
+        await kill_process(record)
         return True
     return False
+
+
+async def kill_process(record: ProcessRecord) -> None:
+    """Crash a process with SIGKILL, and wait for it to exit."""
+    processes.send_signal(record, signal.SIGKILL)
+    async with asyncio.timeout(KILL_WAIT_S):
+        await processes.ended(record)

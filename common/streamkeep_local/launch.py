@@ -11,7 +11,7 @@ import os
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from streamkeep_local import processes
+from streamkeep_local import processes, system
 from streamkeep_local.cluster_file import ProcessRecord
 from streamkeep_local.failures import LOG, LocalClusterError
 
@@ -38,12 +38,7 @@ def launch(record: ProcessRecord) -> Launched:
     log = Path(record.log)
     log_start = log.stat().st_size if log.exists() else 0
     child = processes.spawn_python(record.arguments, log)
-    started = replace(
-        record,
-        pid=child.pid,
-        start_ticks=processes.start_ticks(child.pid) or 0,
-        boot_id=processes.boot_id(),
-    )
+    started = replace(record, pid=child.pid, start_ticks=child.start_ticks, boot_id=system.boot_id())
     return Launched(started, child.ready_fd, log_start)
 
 

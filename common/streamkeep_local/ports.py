@@ -9,15 +9,14 @@ from __future__ import annotations
 import errno
 import random
 import socket
-from pathlib import Path
 
 from streamkeep_local.plan import ClusterPlan, ServerPlan
+from streamkeep_local.system import outgoing_ports
 
 PORT_ATTEMPTS = 3
 """How many times to try starting a cluster if another program binds one of its randomly picked ports first.
 """
 
-_OUTGOING_PORTS = Path("/proc/sys/net/ipv4/ip_local_port_range")
 _LOWEST = 10_000
 """The lowest port to pick. Well-known programs use the ports below it."""
 _MIN_RANGE_SIZE = 2_000
@@ -61,7 +60,7 @@ def draw(taken: set[int], rng: random.Random) -> int:
     """Pick a free port that is not in `taken`, add it to `taken`, and return it. Raises OSError if none is
     found.
     """
-    drawn_from = candidates(_OUTGOING_PORTS.read_text())
+    drawn_from = candidates(outgoing_ports())
     for _ in range(_MAX_DRAWS):
         port = rng.choice(drawn_from)
         if port not in taken and not is_port_taken(port):

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import os
 from importlib.util import find_spec
 
-_SERVER_MODULES = ("grpc_health", "grpc_reflection", "prometheus_client", "re2", "structlog", "uvloop")
+_SERVER_MODULES = (
+    "grpc_health",
+    "grpc_reflection",
+    "prometheus_client",
+    "psutil",
+    "re2",
+    "structlog",
+    "uvloop",
+)
 
 
 def missing_server_extra() -> str | None:
-    """Return an error message that says what to install if a library of the `server` extra is missing, and
-    otherwise None.
-    """
+    """Return why servers cannot run here, usually with what to install, or None if they can."""
+    if not hasattr(os, "fork"):
+        return "brokers and coordinators need Linux or macOS; on Windows, use WSL 2 or a container"
     missing = [module for module in _SERVER_MODULES if find_spec(module) is None]
     if not missing:
         return None

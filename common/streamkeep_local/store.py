@@ -6,7 +6,6 @@ being given its directory. The registry holds only the paths.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import json
 import os
@@ -17,6 +16,7 @@ from pathlib import Path
 from streamkeep_local.cluster_file import CLUSTER_FILE, ClusterFileError, ProcessRecord, decode, encode
 from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.plan import COORDINATOR
+from streamkeep_local.system import lock
 from streamkeep_local.xdg import base_directory
 
 LOCK_FILE = "dev.lock"
@@ -107,7 +107,7 @@ class ClusterStore:
         self.data_dir.mkdir(parents=True, exist_ok=True)
         with (self.data_dir / LOCK_FILE).open("w") as file:
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                lock(file.fileno())
             except BlockingIOError:
                 raise LocalClusterError(
                     f"another `streamctl dev` is starting or stopping a cluster in {self.data_dir}:"

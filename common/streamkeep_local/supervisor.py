@@ -12,7 +12,7 @@ import signal
 from collections.abc import Callable, Sequence
 
 from streamkeep_local import processes
-from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord
+from streamkeep_local.cluster_file import ProcessRecord
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.failures import LOG, LocalClusterError, StartTimeoutError
 from streamkeep_local.launch import START_TIMEOUT_S, Launched, launch, readiness
@@ -136,15 +136,13 @@ class Supervisor:
             async with asyncio.TaskGroup() as group:
                 for record in watched:
                     group.create_task(_watch_one(record, report))
-            watched = [record for record in self._store.read() if _is_alive(record)]
+            watched = [record for record in self._store.read() if processes.is_alive(record)]
 
     def kill(self, role: str, number: int) -> None:
         """Crash one process with SIGKILL, so that it flushes nothing and notifies no one."""
         record = self._records[f"{role} {number}"]
-        handle = processes.Handle.open(record)
-        assert handle is not None, f"{record.name} has ended already"
-        handle.send(signal.SIGKILL)
-        handle.close()
+        assert processes.is_alive(record), f"{record.name} has ended already"
+        processes.send_signal(record, signal.SIGKILL)
 
     async def stop(self) -> list[ProcessRecord]:
         """Stop the running processes and remove their records. Return those that had to be killed."""
@@ -156,20 +154,8 @@ class Supervisor:
         return killed
 
 
-def _is_alive(record: ProcessRecord) -> bool:
-    return processes.state_of(record) not in EXITED_STATES
-
-
 async def _watch_one(record: ProcessRecord, report: Report) -> None:
-    handle = processes.Handle.open(record)
-    if handle is None:
-        report(record, processes.reap(record.pid))
-        return
-    try:
-        await handle.ended()
-        report(record, processes.reap(record.pid))
-    finally:
-        handle.close()
+    report(record, await processes.ended(record))
 
 
 def _refuse_taken_ports(servers: Sequence[ServerPlan]) -> None:

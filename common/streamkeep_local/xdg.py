@@ -11,7 +11,7 @@ def base_directory(variable: str, fallback: str) -> Path:
     or, as the specification requires, if its path is relative.
     """
     value = os.environ.get(variable, "")
-    return Path(value) if value.startswith("/") else _home() / fallback
+    return Path(value) if Path(value).is_absolute() else _home() / fallback
 
 
 def _home() -> Path:

@@ -1,15 +1,14 @@
 """A password client copies exactly once while servers are killed. `make security` runs it."""
 
 import asyncio
-import signal
 from contextlib import suppress
 from pathlib import Path
 
 from streamkeep import Acl, Admin, Client, Consumer, Producer
 from streamkeep.errors import TransactionAbortedError
 from streamkeep.testing import Cluster
+from streamkeep_local.ending import kill_process
 from streamkeep_local.launch import launch, readiness
-from streamkeep_local.processes import Handle, reap
 from streamkeep_local.store import ClusterStore
 from tests.security.test_rolling_restart import running, service_account
 
@@ -18,11 +17,7 @@ async def crash(store, prefix):
     """Kills the servers whose names begin so, and starts them again."""
     victims = [record for record in store.read() if record.name.startswith(prefix)]
     for record in victims:
-        handle = Handle.open(record)
-        handle.send(signal.SIGKILL)
-        await handle.ended()
-        handle.close()
-        reap(record.pid)
+        await kill_process(record)
     launched = [launch(record) for record in victims]
     for each in launched:
         store.replace(each.record)

@@ -6,7 +6,6 @@ The query runs in a thread. The main thread reports progress, and ends the proce
 from __future__ import annotations
 
 import os
-import resource
 import shutil
 from collections.abc import Generator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,6 +21,7 @@ from streamctl.text import size_text
 from streamkeep.blocking import Admin, Client
 from streamkeep.security import ClientSecurity
 from streamkeep_common.limits import GIB
+from streamkeep_common.platforms import forbid_core_files, limit_memory
 from streamkeep_common.seams.real.child_process import ParentChannel
 
 if TYPE_CHECKING:
@@ -102,20 +102,13 @@ class Query:
         return QueryResult(columns, rows, is_truncated, self.records_read(), notes)
 
 
-def _lower_limit(kind: int, limit: int) -> None:
-    current, _ = resource.getrlimit(kind)
-    if current != resource.RLIM_INFINITY:
-        limit = min(limit, current)
-    resource.setrlimit(kind, (limit, limit))
-
-
 def main() -> None:
     parent = ParentChannel()
     if (message := parent.receive()) is None:
         return
     request = msgspec.json.decode(message, type=Request)
-    _lower_limit(resource.RLIMIT_DATA, request.memory_bytes + _OVERHEAD_BYTES)
-    _lower_limit(resource.RLIMIT_CORE, 0)  # A core file would contain the user's credentials.
+    limit_memory(request.memory_bytes + _OVERHEAD_BYTES)
+    forbid_core_files()  # A core file would contain the user's credentials.
     query, reported = Query(request), None
     running = ThreadPoolExecutor(1).submit(query.run)
     while not running.done():

@@ -11,8 +11,11 @@ from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
+from streamkeep_common.platforms import IS_UNIX
+
 T = TypeVar("T")
-SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_HANGUP: signal.Signals | None = getattr(signal, "SIGHUP", None)  # Windows has none.
+SIGNALS = (signal.SIGINT, signal.SIGTERM, *([_HANGUP] if _HANGUP else []))
 
 
 def run(work: Coroutine[Any, Any, T], *, for_reader: bool = False) -> T:
@@ -50,8 +53,7 @@ def raising_on_signals() -> Iterator[None]:
 
 def heeded_signals() -> list[signal.Signals]:
     """Return the signals to handle. SIGHUP stays ignored if it was ignored at startup, as under nohup."""
-    ignores_hangup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
-    return [number for number in SIGNALS if number != signal.SIGHUP or not ignores_hangup]
+    return [each for each in SIGNALS if each != _HANGUP or signal.getsignal(each) is not signal.SIG_IGN]
 
 
 class _Interruption:
@@ -82,7 +84,7 @@ class _Interruption:
         loop, self._task = asyncio.get_running_loop(), asyncio.current_task()
         if self.is_pending:
             self._tell()
-        pipe = _stdout_pipe() if for_reader else None
+        pipe = _stdout_pipe() if for_reader and IS_UNIX else None
         if pipe is not None:
             # The write end of a pipe polls as readable only when its other end has been closed.
             loop.add_reader(pipe, self._lose_reader, pipe)

@@ -7,8 +7,10 @@ import os
 import select
 import sys
 
+from streamkeep_common.platforms import IS_UNIX
+
 # A pipe that polls as writable accepts this many bytes without blocking.
-PIECE_BYTES = select.PIPE_BUF
+PIECE_BYTES = getattr(select, "PIPE_BUF", 512)
 
 
 async def write_out(data: bytes) -> None:
@@ -27,11 +29,9 @@ async def write_out(data: bytes) -> None:
 
 async def write_to(descriptor: int, data: bytes) -> None:
     """Like `write_out`, for an open descriptor."""
-    room = select.poll()
-    room.register(descriptor, select.POLLOUT)
     rest = memoryview(data)
     while rest:
-        if not room.poll(0):
+        if IS_UNIX and not select.select([], [descriptor], [], 0)[1]:  # On Windows, the write blocks.
             await _writable(descriptor)
         rest = rest[os.write(descriptor, rest[:PIECE_BYTES]) :]
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import os
 import threading
 import weakref
 from collections.abc import Callable, Coroutine
@@ -18,6 +17,7 @@ from typing import Any, Protocol, TypeVar, TypeVarTuple
 
 from streamkeep.blocking.loop_call import call_on
 from streamkeep_common import client_log
+from streamkeep_common.platforms import at_fork
 from streamkeep_common.tasks import start_task
 
 T = TypeVar("T")
@@ -205,7 +205,7 @@ PORTAL = Portal()
 """The background event loop that all blocking clients of this process share."""
 
 
-os.register_at_fork(after_in_child=PORTAL.forget)
+at_fork(after_in_child=PORTAL.forget)
 atexit.register(PORTAL.end)
 """The exit handler is registered at import, not on first use, so that the application's own exit handlers run
 before it.

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import random
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -20,11 +19,11 @@ from streamkeep.security import Tls
 from streamkeep.testing import guardian
 from streamkeep.testing.failures import ClusterError
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord
-from streamkeep_local.ending import stop_processes
+from streamkeep_local.ending import kill_process, stop_processes
 from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.launch import launch, readiness
 from streamkeep_local.plan import BROKER, COORDINATOR, ClusterPlan, plan_cluster
-from streamkeep_local.processes import Handle, reap, state_of
+from streamkeep_local.processes import state_of
 from streamkeep_local.security import secured, tls_files
 from streamkeep_local.store import ClusterStore
 from streamkeep_local.supervisor import Supervisor
@@ -110,14 +109,7 @@ class ProcessServers:
 
     async def kill_broker(self, number: int) -> None:
         store, record = self._known(number)
-        handle = Handle.open(record)
-        if handle is not None:
-            try:
-                handle.send(signal.SIGKILL)
-                await handle.ended()
-            finally:
-                handle.close()
-        reap(record.pid)
+        await kill_process(record)
         store.replace(record.stopped())
 
     def _known(self, number: int) -> tuple[ClusterStore, ProcessRecord]:

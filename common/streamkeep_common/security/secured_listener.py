@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 import ssl
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -10,6 +9,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from streamkeep_common.methods import AUTHENTICATION_SERVICE, LOGIN
+from streamkeep_common.platforms import open_file_limit
 from streamkeep_common.seams import (
     CallInfo,
     Clock,
@@ -186,8 +186,7 @@ def pending_limit() -> int:
 
     Each uses up to four file descriptors, and together they may use a quarter of the process's limit.
     """
-    descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return min(MAX_PENDING, descriptors // 16)
+    return min(MAX_PENDING, open_file_limit() // 16)
 
 
 def _lift_limits(info: CallInfo) -> None:

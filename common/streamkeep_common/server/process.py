@@ -11,7 +11,6 @@ import gc
 import json
 import logging
 import os
-import resource
 import signal
 import sys
 import traceback
@@ -22,6 +21,7 @@ from typing import Final, NoReturn, Protocol, runtime_checkable
 import uvloop
 
 from streamkeep_common.errors import StreamkeepError
+from streamkeep_common.platforms import raise_open_file_limit
 from streamkeep_common.server.metrics import Metrics, MetricsEndpoint
 from streamkeep_common.tasks import start_task
 
@@ -78,7 +78,7 @@ def run(
     plus STOP_SLACK_S, unless a `SlowToStop` component asks for more; a second signal exits immediately. An
     expected failure is reported in one sentence on stderr, with a traceback only if `debug`.
     """
-    _raise_descriptor_limit()
+    raise_open_file_limit()  # Each connection and open segment needs a descriptor.
     life = _Lifecycle(role, node_id, stop_timeout_s + STOP_SLACK_S)
     code = 1
     try:
@@ -169,15 +169,6 @@ class _Lifecycle:
     def _on_failure(self, error: Exception) -> None:
         if not self._end.done():
             self._end.set_exception(error)
-
-
-def _raise_descriptor_limit() -> None:
-    """Raise the soft limit on open files to the hard limit.
-
-    Each connection and open segment needs a descriptor, and the default limit is too low for a server.
-    """
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def _settle_memory() -> None:

@@ -20,7 +20,7 @@ from typing import Any
 from click.testing import CliRunner
 
 from streamctl.main import cli
-from streamkeep_local.pidfd import open_pidfd
+from tests.support.pidfd import open_pidfd
 
 TIMEOUT_S = 60
 STREAMCTL = (sys.executable, "-c", "from streamctl.main import main; main()")

@@ -18,10 +18,10 @@ import pytest
 
 from streamkeep_local import ending as ending_module
 from streamkeep_local import supervisor as supervisor_module
+from streamkeep_local import system
 from streamkeep_local.cluster_file import ProcessRecord, ProcessState
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.failures import LocalClusterError
-from streamkeep_local.pidfd import open_pidfd
 from streamkeep_local.plan import ClusterPlan
 from streamkeep_local.ports import settled
 from streamkeep_local.processes import spawn_python, state_of
@@ -61,8 +61,6 @@ async def test_a_python_that_was_built_for_old_systems_does_as_well(
         return spawn(*command, **options)
 
     monkeypatch.setattr(os, "posix_spawn", spawn_without_sessions)
-    monkeypatch.delattr(os, "pidfd_open", raising=False)
-    monkeypatch.delattr(signal, "pidfd_send_signal", raising=False)
     cluster = Cluster(fake_plan(tmp_path))
     await cluster.supervisor.start()
     records = cluster.supervisor.records
@@ -70,7 +68,24 @@ async def test_a_python_that_was_built_for_old_systems_does_as_well(
     assert await cluster.supervisor.stop() == []
     assert states(records) == [ProcessState.DEAD] * 4
     with pytest.raises(ProcessLookupError):
-        open_pidfd(records[0].pid)
+        os.kill(records[0].pid, 0)
+
+
+async def test_processes_are_told_from_strangers_without_a_process_table(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(system, "has_process_table", lambda: False)
+    cluster = Cluster(fake_plan(tmp_path))
+    await cluster.supervisor.start()
+    records = cluster.store.read()
+    assert states(records) == [ProcessState.RUNNING] * 4
+    assert await cluster.supervisor.stop() == []
+    assert states([*records, replace(records[0], pid=os.getpid())]) == [ProcessState.DEAD] * 5
+
+
+def test_the_start_time_is_the_one_that_earlier_releases_recorded() -> None:
+    fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
+    assert system.start_ticks(os.getpid()) == int(fields[19])
 
 
 async def test_one_process_is_killed_and_the_others_go_on(tmp_path: Path) -> None:
@@ -245,7 +260,7 @@ async def test_a_process_of_another_user_is_named(tmp_path: Path, monkeypatch: p
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
     with monkeypatch.context() as other_user:
-        other_user.setattr("streamkeep_local.processes.send_signal", refuse)
+        other_user.setattr(os, "kill", refuse)
         with pytest.raises(PermissionError, match=r"not permitted: 'broker 1 \(pid \d+\)'"):
             await cluster.supervisor.stop()
     await cluster.supervisor.stop()

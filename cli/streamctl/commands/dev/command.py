@@ -127,10 +127,14 @@ def start(
 
     from streamctl.commands.dev import shell
     from streamctl.ui.interrupts import run
+    from streamkeep_local.failures import LocalClusterError
+    from streamkeep_local.requirements import missing_server_extra
     from streamkeep_local.security import is_secured, secured
     from streamkeep_local.store import ClusterStore, default_data_dir
     from streamkeep_local.supervisor import Supervisor
 
+    if (problem := missing_server_extra()) is not None:
+        raise LocalClusterError(problem)
     if console:
         shell.check_console(detach=detach)
     store = ClusterStore((data_dir or default_data_dir()).absolute())

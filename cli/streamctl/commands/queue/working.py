@@ -14,6 +14,7 @@ from streamkeep import Job, QueueConsumer, Reject, Retry
 from streamkeep.queues.results import describe_exit
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.limits import KIB
+from streamkeep_common.platforms import require_unix
 from streamkeep_common.seams.real.reaper import Reaper, kill_group
 from streamkeep_common.tasks import start_task
 
@@ -35,6 +36,7 @@ async def work(
 
     After cancellation, commands that are still running may finish within the consumer's close timeout.
     """
+    require_unix("`queue work`")
     with closing(Reaper()) as reaper:
         handler = _Command(consumer, command, reject_code, reaper)
         async with consumer:

@@ -7,7 +7,6 @@ environment, a memory limit, and only the credentials of the user who searches.
 from __future__ import annotations
 
 import asyncio
-import resource
 import signal
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
@@ -21,6 +20,7 @@ from streamctl.errors import CommandError, error_text
 from streamctl.sql.restricted import child_environment
 from streamkeep import Admin, Client, StreamkeepError
 from streamkeep.security import ClientSecurity
+from streamkeep_common.platforms import limit_memory
 from streamkeep_common.seams.real.child_process import ChildProcess, ParentChannel
 
 TIMEOUT_S = 60
@@ -96,7 +96,7 @@ def _main() -> None:
 
     An alarm signal ends the process if it gets stuck, even if the console that started it has been killed.
     """
-    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_LIMIT_BYTES, MEMORY_LIMIT_BYTES))
+    limit_memory(MEMORY_LIMIT_BYTES)
     signal.alarm(TIMEOUT_S + 1)
     parent = ParentChannel()
     if (line := parent.receive()) is None:

@@ -19,6 +19,7 @@ from streamkeep.queues.processes.child import Program, main
 from streamkeep.queues.processes.messages import LENGTH, MAX_REPORT_BYTES, READY, Report, encode_job, framed
 from streamkeep.queues.results import describe_exit
 from streamkeep.queues.threads import HandlerThread
+from streamkeep_common.platforms import require_unix
 from streamkeep_common.seams.real.reaper import Reaper, kill_group
 from streamkeep_common.tasks import cancel_and_wait, run_together, start_task
 
@@ -44,6 +45,7 @@ async def children(
 
     Raises TypeError if they cannot import the program.
     """
+    require_unix("the option `processes`")
     reaper = Reaper()
     started = [Child(member, program, reaper, max_jobs) for _ in range(count)]
     try:

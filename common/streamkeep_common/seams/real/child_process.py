@@ -19,6 +19,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.platforms import require_unix
 
 MAX_MESSAGE_BYTES = 64 * MIB
 """The largest message that a parent accepts from its child."""
@@ -45,6 +46,7 @@ class ChildProcess:
         An `isolated` child writes its standard output to standard error, and leads a new process group: the
         terminal's Ctrl-C does not reach it, and `kill` also ends the processes that it has started.
         """
+        require_unix("running this in a child process")
         # The servers run on uvloop, which rejects `process_group` even if it is None.
         group_options: dict[str, Any] = {"process_group": 0} if isolated else {}
         parent_end, child_end = socket.socketpair()

@@ -7,16 +7,23 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import fcntl
 import os
 import shutil
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from streamkeep_common.platforms import (
+    IS_LINUX,
+    flush_data,
+    flush_directory,
+    flush_file,
+    require_unix,
+    try_lock,
+)
 from streamkeep_common.seams.disk import FileSystemSpace
 
-_MAX_BUFFERS = max(16, os.sysconf("SC_IOV_MAX"))  # POSIX guarantees at least 16
+_MAX_BUFFERS = max(16, os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 0)  # POSIX guarantees 16
 _FILE_MODE = 0o644
 # Before this kernel, syncfs did not report write-back errors, so it is treated as unavailable.
 _SYNCFS_REPORTS_SINCE = (5, 8)
@@ -34,12 +41,15 @@ A stacked file system, such as overlayfs, FUSE or 9p, reports success once it ha
 never learns that the underlying write failed.
 """
 
-_STATFS_BYTES = 512  # more than any machine's struct statfs has
+_STATFS_BYTES = 512  # more than Linux's struct statfs has on any machine
 _NOT_SUPPORTED = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
 
 class RealDisk:
     """Implements `seams.Disk` on the machine's file systems."""
+
+    def __init__(self) -> None:
+        require_unix("keeping logs or state on disk")
 
     def open(self, path: Path, *, create: bool = False) -> RealFile:
         flags = os.O_RDWR | os.O_APPEND | (os.O_CREAT if create else 0)
@@ -85,16 +95,12 @@ class RealDisk:
             shutil.rmtree(path)
 
     def sync_directory(self, path: Path) -> None:
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        flush_directory(path)
 
     def lock(self, path: Path) -> RealLock:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT, _FILE_MODE)
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            try_lock(descriptor)
         except OSError:
             os.close(descriptor)
             raise
@@ -112,7 +118,7 @@ class RealFile:
     def __init__(self, path: Path, descriptor: int) -> None:
         self._path = path
         self._descriptor = descriptor
-        self._reads_without_waiting = hasattr(os, "RWF_NOWAIT")
+        self._reads_without_waiting = True
 
     @property
     def path(self) -> Path:
@@ -134,7 +140,7 @@ class RealFile:
         return b"".join(pieces)
 
     def read_cached(self, position: int, size: int) -> bytes | None:
-        if not self._reads_without_waiting:
+        if not (self._reads_without_waiting and hasattr(os, "RWF_NOWAIT")):
             return None
         buffer = bytearray(size)
         try:
@@ -185,13 +191,13 @@ class RealFile:
 
     def sync(self) -> None:
         try:
-            _sync_data(self._descriptor)
+            flush_data(self._descriptor)
         except OSError as error:
             self._name(error)
             raise
 
     def drop_cached(self, start: int, end: int) -> None:
-        if hasattr(os, "posix_fadvise"):  # macOS has none
+        if hasattr(os, "posix_fadvise") and hasattr(os, "POSIX_FADV_DONTNEED"):  # macOS has none
             os.posix_fadvise(self._descriptor, start, end - start, os.POSIX_FADV_DONTNEED)
 
     def _name(self, error: OSError) -> None:
@@ -259,7 +265,7 @@ def _write_whole(path: Path, data: bytes) -> None:
         view = memoryview(data)
         while view:
             view = view[os.write(descriptor, view) :]
-        os.fsync(descriptor)
+        flush_file(descriptor)
     finally:
         os.close(descriptor)
 
@@ -283,11 +289,10 @@ def _find_syncfs() -> Callable[[int], int] | None:
 
 def _file_system_type(descriptor: int) -> int:
     """Return the file system's magic number, or 0 if it cannot be determined."""
+    if not IS_LINUX:  # Other systems have no such numbers, and a larger struct.
+        return 0
     function = getattr(ctypes.CDLL(None, use_errno=True), "fstatfs", None)
     found = ctypes.create_string_buffer(_STATFS_BYTES)
     if function is None or function(ctypes.c_int(descriptor), found) != 0:
         return 0
     return int(ctypes.c_long.from_buffer(found).value) & 0xFFFF_FFFF
-
-
-_sync_data: Callable[[int], None] = getattr(os, "fdatasync", os.fsync)

@@ -1,11 +1,11 @@
-"""Terminates TLS in front of a gRPC server, and relays the bytes to it through an abstract Unix socket.
+"""Terminates TLS in front of a gRPC server, and relays the bytes to it through a Unix socket.
 
 gRPC's own TLS server cannot ask for an optional client certificate, limit or close one connection, or share a
 port with plaintext.
 
 The relay connects to gRPC from a randomly named socket for each client. gRPC reports that name as a call's
 peer, which identifies the real client. A local process that connects to the Unix socket directly has no known
-name, and is refused.
+name, and is refused. The names are abstract on Linux. macOS has no such names, so there they are files.
 """
 
 from __future__ import annotations
@@ -14,15 +14,19 @@ import asyncio
 import logging
 import os
 import socket
+from pathlib import Path
 from typing import Final, cast
 
 from streamkeep_common.limits import KIB
+from streamkeep_common.platforms import IS_LINUX
 from streamkeep_common.seams.network import CallInfo, Headers, Listener, RpcError, Status
 from streamkeep_common.seams.tcp.addresses import accept_on, notice_dead_peer, stop_accepting
 from streamkeep_common.seams.tls.accepting import AcceptedConnection, ServerTls
 from streamkeep_common.tasks import start_task
 
-_SCHEME: Final = "unix-abstract:"
+_ABSTRACT: Final = "unix-abstract:"
+_FILE: Final = "unix:"
+_PREFIX: Final = _ABSTRACT if IS_LINUX else f"{_FILE}/tmp/"  # noqa: S108 (TMPDIR may be too long for a socket)
 _TLS_RECORD_BYTES: Final = 16 * KIB
 
 _logger = logging.getLogger(__name__)
@@ -124,6 +128,7 @@ class _Client(asyncio.BufferedProtocol):
             _logger.warning("the connection from %s was dropped: %s", self.connection.peer, error)
         finally:
             del self._relay.clients[self._address]
+            _release(self._address)
             self.connection.abort()
             if self._grpc is not None:
                 self._grpc.close()
@@ -159,8 +164,13 @@ class _Grpc(asyncio.Protocol):
 
 
 def _random_address() -> str:
-    return f"{_SCHEME}streamkeep-{os.urandom(16).hex()}"
+    return f"{_PREFIX}streamkeep-{os.urandom(16).hex()}"
+
+
+def _release(address: str) -> None:
+    if address.startswith(_FILE):
+        Path(_socket_name(address)).unlink(missing_ok=True)
 
 
 def _socket_name(address: str) -> str:
-    return "\0" + address.removeprefix(_SCHEME)
+    return address.replace(_ABSTRACT, "\0", 1).removeprefix(_FILE)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 import socket
 from collections.abc import Callable
 from contextlib import suppress
@@ -55,7 +54,7 @@ def hang_up(connection: Any) -> None:
     Closing is not enough after a fork, because the child holds the socket too.
     """
     # uvloop's socket objects have no working shutdown, so use a duplicate. An error means the peer is gone.
-    with suppress(OSError), socket.socket(fileno=os.dup(connection.fileno())) as same:
+    with suppress(OSError), socket.socket(fileno=socket.dup(connection.fileno())) as same:
         same.shutdown(socket.SHUT_RDWR)
 
 

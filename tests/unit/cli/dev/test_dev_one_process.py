@@ -22,11 +22,11 @@ from streamkeep_local.cluster_file import ProcessRecord, ProcessState
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.launch import launch, readiness
-from streamkeep_local.pidfd import open_pidfd
 from streamkeep_local.plan import plan_cluster
 from streamkeep_local.ports import settled
 from streamkeep_local.processes import reap, state_of
 from streamkeep_local.store import ClusterStore
+from tests.support.pidfd import open_pidfd
 from tests.unit.local.small_cluster import FAKE_SERVER
 
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from streamkeep.connect import Refused, Unavailable
 from streamkeep.connect.connectors.tap.protocol import MALFORMED
 from streamkeep_common.limits import KIB, MIB
+from streamkeep_common.platforms import require_unix
 from streamkeep_common.tasks import start_task
 
 MAX_LINE_BYTES = 64 * MIB
@@ -93,6 +94,7 @@ class Program:
             for name, value in os.environ.items()
             if name in _INHERITED or name.upper().endswith("_PROXY")
         }
+        require_unix("the tap source")
         try:
             return await asyncio.create_subprocess_exec(
                 *self.command,

@@ -9,6 +9,7 @@ import secrets
 from pathlib import Path
 
 from streamkeep.connect import Refused
+from streamkeep_common.platforms import flush_directory, flush_file
 
 
 class Folder:
@@ -56,19 +57,11 @@ class Folder:
                     leftover.unlink(missing_ok=True)
         for folder in path.parents:
             if folder.is_relative_to(existing):
-                _flush(folder)
+                flush_directory(folder)
 
 
 def _write(path: Path, data: bytes) -> None:
     with open(path, "xb") as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
-
-
-def _flush(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+        flush_file(file.fileno())

@@ -1,14 +1,13 @@
-"""Wraps Linux's pidfd system calls. It calls them through ctypes on Python builds that lack them because they
+"""Wraps Linux's pidfd_open. It calls it through ctypes on Python builds that lack it because they
 were compiled with old kernel headers, such as conda's.
 """
 
 from __future__ import annotations
 
 import os
-import signal
 
-_SEND_SIGNAL, _OPEN = 424, 434
-"""The system call numbers, which are the same on every architecture."""
+_OPEN = 434
+"""The system call number, which is the same on every architecture."""
 
 
 def open_pidfd(pid: int) -> int:
@@ -16,14 +15,6 @@ def open_pidfd(pid: int) -> int:
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     return _call(_OPEN, pid, 0)
-
-
-def send_signal(pidfd: int, number: signal.Signals) -> None:
-    """Send a signal to the process that `pidfd` refers to, like `signal.pidfd_send_signal`."""
-    if hasattr(signal, "pidfd_send_signal"):
-        signal.pidfd_send_signal(pidfd, number)
-    else:
-        _call(_SEND_SIGNAL, pidfd, number, 0, 0)
 
 
 def _call(*numbers: int) -> int:

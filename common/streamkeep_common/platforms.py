@@ -1,0 +1,125 @@
+"""The calls that differ between Linux, macOS and Windows.
+
+Clients run on all three. Servers, and whatever supervises child processes or keeps state on disk, need Linux
+or macOS.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+try:
+    import fcntl
+    import resource
+except ImportError:
+    IS_UNIX = False
+else:
+    IS_UNIX = True
+
+IS_LINUX: Final = sys.platform == "linux"
+
+_MACOS_MAX_OPEN_FILES = 10_240
+_WINDOWS_MAX_OPEN_FILES = 8_192
+
+
+def require_unix(what: str) -> None:
+    """Raise OSError on Windows. `what` names the feature that is not available there."""
+    if not IS_UNIX:
+        raise OSError(errno.ENOSYS, f"{what} needs Linux or macOS; on Windows, use WSL 2 or a container")
+
+
+def at_fork(**hooks: Callable[[], object]) -> None:
+    """Like `os.register_at_fork`. Does nothing on a system without fork."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(**hooks)
+
+
+def flush_file(descriptor: int) -> None:
+    """Make a file durable. On macOS, fsync alone leaves the data in the drive's cache."""
+    if IS_UNIX and hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)  # type: ignore[attr-defined, unused-ignore]
+            return
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):  # as on network file systems
+                raise
+    os.fsync(descriptor)
+
+
+flush_data: Callable[[int], None] = getattr(os, "fdatasync", flush_file) if IS_LINUX else flush_file
+"""Makes a file's data and size durable, and on Linux saves the work of flushing its times."""
+
+
+def flush_directory(path: Path) -> None:
+    """Make a directory's entries durable. Windows has no such call."""
+    if IS_UNIX:
+        with _opened_directory(path) as descriptor:
+            flush_file(descriptor)
+
+
+@contextmanager
+def locked_directory(path: Path) -> Iterator[None]:
+    """Wait for an exclusive lock on a directory, and hold it during the block. Windows cannot lock one."""
+    if sys.platform != "win32" and IS_UNIX:
+        with _opened_directory(path) as descriptor:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+    else:
+        yield
+
+
+@contextmanager
+def _opened_directory(path: Path) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY | getattr(os, "O_DIRECTORY", 0))
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def try_lock(descriptor: int) -> None:
+    """Lock an open file until it is closed. Raises BlockingIOError if it is locked already."""
+    require_unix("locking a directory")
+    if sys.platform != "win32":
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def open_file_limit() -> int:
+    """Return how many files this process may have open."""
+    limit = _WINDOWS_MAX_OPEN_FILES
+    if sys.platform != "win32" and IS_UNIX:
+        soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        limit = sys.maxsize if soft == resource.RLIM_INFINITY else soft
+    return limit
+
+
+def raise_open_file_limit() -> None:
+    """Raise the soft limit on open files as far as the system allows."""
+    if sys.platform != "win32":
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        except ValueError:  # macOS reports no hard limit, but has one
+            resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, _MACOS_MAX_OPEN_FILES), hard))
+
+
+def limit_memory(limit_bytes: int) -> None:
+    """Lower the limit on this process's heap. Only Linux enforces it; macOS may refuse to set it."""
+    if sys.platform != "win32" and IS_UNIX:
+        current, _ = resource.getrlimit(resource.RLIMIT_DATA)
+        if current != resource.RLIM_INFINITY:
+            limit_bytes = min(limit_bytes, current)
+        with suppress(*(() if IS_LINUX else (ValueError,))):
+            resource.setrlimit(resource.RLIMIT_DATA, (limit_bytes, limit_bytes))
+
+
+def forbid_core_files() -> None:
+    """Keep this process's memory from being written to a file if it crashes."""
+    if sys.platform != "win32" and IS_UNIX:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
