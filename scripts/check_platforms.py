@@ -34,6 +34,7 @@ NOT_ON_WINDOWS = (
     "client/streamkeep/connect/connectors/tap/process.py",
     "client/streamkeep/connect/workers/child.py",
     "client/streamkeep/queues/processes/",
+    "client/streamkeep/registry/checker_child.py",
     "cli/streamctl/console/records/search.py",
 )
 

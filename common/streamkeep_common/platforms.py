@@ -24,6 +24,9 @@ else:
 
 IS_LINUX: Final = sys.platform == "linux"
 
+EUCLEAN: Final[int] = getattr(errno, "EUCLEAN", errno.EIO)
+"""How some of Linux's file systems report their own corruption."""
+
 _MACOS_MAX_OPEN_FILES = 10_240
 _WINDOWS_MAX_OPEN_FILES = 8_192
 

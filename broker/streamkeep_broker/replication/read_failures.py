@@ -7,11 +7,12 @@ import logging
 
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_common.errors import CorruptLogError, StorageFailedError, StreamkeepError
+from streamkeep_common.platforms import EUCLEAN
 
 _UNREADABLE = frozenset(
     {
         errno.EIO,
-        errno.EUCLEAN,  # file systems report their own corruption as EUCLEAN or EBADMSG
+        EUCLEAN,  # file systems report their own corruption as EUCLEAN or EBADMSG
         errno.EBADMSG,
         errno.EACCES,
         errno.EPERM,

@@ -23,6 +23,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
+from streamkeep_common.platforms import EUCLEAN
 from streamkeep_common.seams import Disk, DiskFile
 
 LOG_SUFFIX = ".log"
@@ -65,7 +66,7 @@ It is twice the size that a large segment's index reaches if it has an entry for
 OUT_OF_SPACE = (errno.ENOSPC, errno.EDQUOT)
 """Errors that indicate a full disk or an exceeded quota. They clear when space is freed."""
 
-UNREADABLE = (errno.EIO, errno.EUCLEAN, errno.EBADMSG)
+UNREADABLE = (errno.EIO, EUCLEAN, errno.EBADMSG)
 """Errors that indicate an unreadable part of the disk."""
 
 

@@ -9,6 +9,7 @@ import ctypes
 import errno
 import os
 import shutil
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -197,7 +198,7 @@ class RealFile:
             raise
 
     def drop_cached(self, start: int, end: int) -> None:
-        if hasattr(os, "posix_fadvise") and hasattr(os, "POSIX_FADV_DONTNEED"):  # macOS has none
+        if sys.platform == "linux" and hasattr(os, "posix_fadvise"):
             os.posix_fadvise(self._descriptor, start, end - start, os.POSIX_FADV_DONTNEED)
 
     def _name(self, error: OSError) -> None:

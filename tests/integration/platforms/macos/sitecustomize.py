@@ -58,6 +58,7 @@ resource.getrlimit, resource.setrlimit, os.fsync = getrlimit, setrlimit, fsync
 fcntl.fcntl, fcntl.F_FULLFSYNC = control, F_FULLFSYNC
 for module, names in (
     (os, ("fdatasync", "pidfd_open", "posix_fadvise", "posix_fallocate", "RWF_NOWAIT", "eventfd")),
+    (errno, ("EUCLEAN",)),
     (signal, ("pidfd_send_signal",)),
     (socket, ("TCP_USER_TIMEOUT", "TCP_KEEPIDLE")),
 ):
