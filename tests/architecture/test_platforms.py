@@ -21,6 +21,8 @@ PLATFORM_MODULES = {
     "broker/streamkeep_broker/log/directories/identity.py",
     "broker/streamkeep_broker/__main__.py",
     "broker/streamkeep_broker/kafka/server.py",
+    # It sets its own limits, and only where the system has them.
+    "client/streamkeep/registry/checker_child.py",
 }
 
 

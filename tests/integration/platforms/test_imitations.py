@@ -16,7 +16,8 @@ import importlib, pkgutil, streamctl, streamkeep
 for package in (streamkeep, streamctl):
     for found in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
         is_server = found.name in ("streamkeep.testing.in_process", "streamkeep.testing.life")
-        if not is_server and ".commands.server." not in found.name and not found.name.endswith("__main__"):
+        is_program = found.name.endswith(("__main__", "checker_child"))
+        if not (is_server or is_program or ".commands.server." in found.name):
             importlib.import_module(found.name)
 """
 KIT = "from streamkeep.testing import Cluster\nwith Cluster(kafka=True) as cluster: cluster.topic()"
