@@ -190,12 +190,14 @@ class Connection:
 
     async def _send_fetched(self) -> None:
         """Wait until the client has taken its Fetch response, and release the memory that it held."""
+        stalled_s = 0.0
         while unsent_bytes := self._stream.unsent_bytes:
             with suppress(TimeoutError):
-                async with asyncio.timeout(STALLED_S):
+                async with asyncio.timeout(BUDGET_POLL_S):
                     await self._stream.drain()
                 break
-            if self._stream.unsent_bytes == unsent_bytes and not self.fetch_budget.has_room():
+            stalled_s = stalled_s + BUDGET_POLL_S if self._stream.unsent_bytes == unsent_bytes else 0.0
+            if stalled_s >= STALLED_S and not self.fetch_budget.has_room():
                 self.close(f"it has read nothing for {STALLED_S:.0f} s, and other consumers need the memory")
                 self._stream.abort()
                 break

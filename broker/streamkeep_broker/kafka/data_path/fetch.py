@@ -46,6 +46,11 @@ SMALL_BATCH_BYTES: Final = 16 * KIB
 """A response may begin with a batch of this size even at the memory limit. A socket takes it at once."""
 MEMORY_POLL_S: Final = 0.05
 """How often a Fetch request that needs or holds memory looks at the broker's memory limit while it waits."""
+MEMORY_WAIT_S: Final = 0.1
+"""How long a Fetch request waits for memory before it responds without records.
+
+Only a client that reads this response asks again, so stalled consumers stop competing for the memory.
+"""
 READS_AT_ONCE: Final = 4
 """How many Fetch requests read from one log directory at a time. Each may hold a batch of 8 MiB."""
 
@@ -120,10 +125,13 @@ class Fetch:
             for item in self._items:
                 if self._has_news(item):
                     await self._read(item)
-            wait_s = deadline_s - self._broker.clock.monotonic()
+            now_s, lacks_memory = self._broker.clock.monotonic(), any(it.lacks_memory for it in self._items)
+            if lacks_memory:
+                deadline_s = min(deadline_s, now_s + MEMORY_WAIT_S)
+            wait_s = deadline_s - now_s
             if self._is_complete() or wait_s <= 0:
                 break
-            if self._read_bytes or any(item.lacks_memory for item in self._items):
+            if self._read_bytes or lacks_memory:
                 wait_s = min(wait_s, MEMORY_POLL_S)
             await self._readers.changed.wait(wait_s)
         self._finish()
@@ -186,7 +194,9 @@ class Fetch:
             _set_watermarks(response, partition)
         else:
             reader = self._readers.of(partition)
-            self._items.append(_Item(topic, reader, response, asked.fetch_offset, asked.partition_max_bytes))
+            item = _Item(topic, reader, response, asked.fetch_offset, asked.partition_max_bytes)
+            item.lacks_memory = reader.deferred_offset == asked.fetch_offset
+            self._items.append(item)
         return ErrorCode.NONE
 
     async def _confirm_out_of_range(self) -> None:
@@ -288,6 +298,7 @@ class Fetch:
         if self._read_bytes:
             return size_bytes <= self._room_for(item)
         item.lacks_memory = size_bytes > SMALL_BATCH_BYTES and not self._budget.has_room()
+        item.reader.deferred_offset = item.next_offset if item.lacks_memory else None
         return not item.lacks_memory
 
     def _skip(self, item: _Item, header: FrameHeader) -> bool:

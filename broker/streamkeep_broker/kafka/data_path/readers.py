@@ -19,12 +19,22 @@ class Reader:
     The position is valid for as long as this reader is registered with the partition.
     """
 
-    __slots__ = ("_readers", "cursor", "error", "last_served", "partition", "request_number")
+    __slots__ = (
+        "_readers",
+        "cursor",
+        "deferred_offset",
+        "error",
+        "last_served",
+        "partition",
+        "request_number",
+    )
 
     def __init__(self, readers: ConnectionReaders, partition: Partition) -> None:
         self._readers = readers
         self.partition = partition
         self.cursor = ReadCursor()
+        self.deferred_offset: int | None = None
+        """Where a batch is waiting for memory. Later requests do not read it again until there is some."""
         self.error: StreamkeepError | None = None
         self.request_number = 0
         """The number of the connection's last Fetch request that included the partition."""

@@ -549,6 +549,38 @@ async def test_a_leader_that_is_cut_off_says_nothing_that_would_move_a_consumer(
     assert await epoch_end(client, 1) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, -1)
 
 
+async def poll(client, offset, *, within_s):
+    """Fetch as a consumer does, until there are records."""
+    async with asyncio.timeout(within_s):
+        while not (found := values(await fetch(client, "t", offset, max_wait_ms=500))):
+            pass
+    return found
+
+
+@pytest.mark.parametrize(
+    ("requests", "min_bytes", "is_caught_up"),
+    [(1, 1, False), (1, 2**30, False), (1, 1, True), (20, 1, False)],
+)
+@simulated(brokers=1, coordinators=1, broker_settings={"max_in_flight_bytes": str(16 * MIB)})
+async def test_a_consumer_that_reads_does_not_wait_for_each_stalled_one(
+    world, client, requests, min_bytes, is_caught_up
+):
+    batch = kafka_batch([bytes(3 * MIB)])
+    await produce(client, "t", batch)
+    request = fetch_request("t", {0: int(is_caught_up)}, max_wait_ms=600_000, min_bytes=min_bytes)
+    for _ in range(40):
+        stalled = world.connect()
+        stalled.writer.set_reading(False)
+        for _ in range(requests):
+            stalled.send(FETCH_BY_NAME, request)
+    await world.sleep(1)
+    await produce(client, "t", batch)
+    await world.sleep(1)
+
+    assert len(await poll(client, 0, within_s=2 * STALLED_S)) == 1
+    assert len(await poll(client, 1, within_s=1)) == 1
+
+
 @simulated(brokers=1, coordinators=1, broker_settings={"max_in_flight_bytes": str(16 * MIB)})
 async def test_unread_responses_stay_within_the_memory_limit_and_do_not_stop_other_clients(world, client):
     await produce(client, "t", kafka_batch([bytes(3 * MIB)]))
@@ -561,7 +593,7 @@ async def test_unread_responses_stay_within_the_memory_limit_and_do_not_stop_oth
     assert (await produce(client, "t", ONE)).error_code == ErrorCode.NONE
     assert values(await fetch(client, "t", 1)) == [b"v"]
     assert values(await fetch(client, "t")) == []
-    assert len(values(await fetch(client, "t", max_wait_ms=2_000 * int(STALLED_S)))) == 1
+    assert len(await poll(client, 0, within_s=2 * STALLED_S)) == 1
     outcomes = []
     for each, request in zip(stalled, sent, strict=True):
         each.writer.set_reading(True)
