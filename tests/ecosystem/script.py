@@ -213,6 +213,9 @@ CONFIG_VALUES = (
     ("retention.bytes", "-5"),
     ("cleanup.policy", ""),
     ("remote.storage.enable", "true"),
+    *((name, str(2**31)) for name in ("segment.bytes", "max.message.bytes", "min.insync.replicas")),
+    *((name, "-1") for name in ("max.compaction.lag.ms", "message.timestamp.after.max.ms")),
+    ("internal.segment.bytes", "1024"),
     ("no.such.config", "1"),
 )
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from streamkeep_common.errors import InvalidSettingError
-from streamkeep_common.settings.kafka_names import MAX_LONG, ConfigType
+from streamkeep_common.settings.kafka_names import MAX_LONG, ConfigType, parse_integer
 
 _MAX_INT: Final = 2**31 - 1
 
@@ -28,7 +28,7 @@ def _number(kind: ConfigType, lowest: int, highest: int | None = None) -> Ignore
     limit = highest or (_MAX_INT if kind is ConfigType.INT else MAX_LONG)
     return IgnoredConfig(
         kind,
-        lambda text: re.fullmatch(r"[+-]?[0-9]{1,19}", text) and lowest <= int(text) <= limit,
+        lambda text: (number := parse_integer(text, kind)) is not None and lowest <= number <= limit,
         f"an integer from {lowest} to {limit}",
     )
 
@@ -45,7 +45,11 @@ _REPLICAS: Final = _matching(
 THROTTLE_RATE: Final = _number(ConfigType.LONG, 0)
 
 IGNORED_CONFIGS: Final = {
-    "compression.gzip.level": _matching(ConfigType.INT, r"-1|\+?[1-9]", "1 to 9, or -1"),
+    "compression.gzip.level": IgnoredConfig(
+        ConfigType.INT,
+        lambda text: parse_integer(text, ConfigType.INT) in (-1, *range(1, 10)),
+        "1 to 9, or -1",
+    ),
     "compression.lz4.level": _number(ConfigType.INT, 1, 17),
     "compression.type": _matching(
         ConfigType.STRING,
@@ -57,6 +61,7 @@ IGNORED_CONFIGS: Final = {
     "flush.messages": _number(ConfigType.LONG, 1),
     "flush.ms": _number(ConfigType.LONG, 0),
     "follower.replication.throttled.replicas": _REPLICAS,
+    "internal.segment.bytes": _number(ConfigType.INT, -_MAX_INT - 1),
     "leader.replication.throttled.replicas": _REPLICAS,
     "local.retention.bytes": _number(ConfigType.LONG, -2),
     "local.retention.ms": _number(ConfigType.LONG, -2),

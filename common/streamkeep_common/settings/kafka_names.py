@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final
@@ -18,7 +19,10 @@ from streamkeep_common.settings.types import Integer, Ratio, Words
 MAX_LONG: Final = 2**63 - 1
 _UNBOUNDED: Final = 2**53
 """The largest duration or size that a setting can hold. It stands for Kafka's MAX_LONG."""
-_LONG: Final = re.compile(r"[+-]?[0-9]{1,19}")
+_INTEGER: Final = re.compile(r"([+-]?)0{0,999}(\d{1,19})")
+_DOUBLE: Final = re.compile(
+    r"(?ai)([+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?|[+-]?0x[0-9a-f.]+p[+-]?\d+)[df]?"
+)
 
 
 class ConfigType(IntEnum):
@@ -30,6 +34,14 @@ class ConfigType(IntEnum):
     LONG = 5
     DOUBLE = 6
     LIST = 7
+
+
+def parse_integer(text: str, kind: ConfigType) -> int | None:
+    """Parse an INT or a LONG as Kafka does, and return None if it is malformed or does not fit the type."""
+    if (match := _INTEGER.fullmatch(text)) is None:
+        return None
+    number, limit = int(match[1] + match[2]), 2**31 if kind is ConfigType.INT else 2**63
+    return number if -limit <= number < limit else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,9 +94,9 @@ class TopicConfig:
         return self.words[text]
 
     def _number(self, text: str, kind: Integer) -> int:
-        if not _LONG.fullmatch(text) or int(text) > MAX_LONG:
-            raise ValueError("expected an integer")
-        number, allows_minus_one = int(text), bool(kind.special)
+        if (number := parse_integer(text, self.type)) is None:
+            raise ValueError(f"expected an integer of {32 if self.type is ConfigType.INT else 64} bits")
+        allows_minus_one = bool(kind.special) and not self.max_is_unbounded
         if number > kind.maximum:
             return -1 if self.max_is_unbounded else kind.maximum
         if number >= kind.minimum or (number == -1 and allows_minus_one):
@@ -101,10 +113,13 @@ def _policies(text: str, kind: Words) -> str:
 
 
 def _fraction(text: str) -> float:
-    try:
-        return float(text)
-    except ValueError:
-        raise ValueError("expected a number from 0 to 1") from None
+    """Parse a DOUBLE as Kafka does, which allows Java's suffixes and hexadecimal form."""
+    if match := _DOUBLE.fullmatch(text):
+        with suppress(ValueError, OverflowError):
+            number = float.fromhex(match[1]) if "x" in text.lower() else float(match[1])
+            if 0 <= number <= 1:
+                return abs(number)  # -0.0 is valid
+    raise ValueError("expected a number from 0 to 1")
 
 
 _ROWS: Final = (

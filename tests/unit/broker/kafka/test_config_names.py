@@ -42,6 +42,10 @@ def test_a_described_topic_can_be_created_again_with_the_same_settings():
         ("retention.ms", "-1", "-1", "-1"),
         ("retention.ms", " 1000 ", "1000", "1000"),
         ("retention.ms", str(MAX_LONG), str(2**53), str(MAX_LONG)),
+        ("retention.ms", "+" + "0" * 30 + "5", "5", "5"),
+        ("min.cleanable.dirty.ratio", "0.5d", "0.5", "0.5"),
+        ("min.cleanable.dirty.ratio", "0x1p-2", "0.25", "0.25"),
+        ("min.cleanable.dirty.ratio", "-0.0", "0", "0.0"),
         ("retention.bytes", "-5", "-1", "-1"),
         ("delete.retention.ms", str(MAX_LONG), str(2**53), str(MAX_LONG)),
         ("max.compaction.lag.ms", str(MAX_LONG), "-1", str(MAX_LONG)),
@@ -74,6 +78,15 @@ def test_values_are_translated_in_both_directions(name, value, stored, described
         ("retention.ms", ""),
         ("retention.ms", None),
         ("retention.ms", str(MAX_LONG + 1)),
+        ("retention.bytes", str(-MAX_LONG - 2)),
+        ("segment.bytes", str(2**31)),
+        ("max.message.bytes", str(2**31)),
+        ("min.insync.replicas", str(2**31)),
+        ("max.compaction.lag.ms", "-1"),
+        ("message.timestamp.after.max.ms", "-1"),
+        ("min.cleanable.dirty.ratio", "0.1_0"),
+        ("min.cleanable.dirty.ratio", "1.00000001"),
+        ("min.cleanable.dirty.ratio", "0x1p9999"),
         ("segment.ms", "0"),
         ("segment.bytes", "-1"),
         ("min.insync.replicas", "0"),
@@ -116,10 +129,19 @@ def test_a_name_that_kafka_does_not_know_is_refused(name):
         change(name, "1")
 
 
-def test_configs_without_a_counterpart_are_reported_as_ignored():
-    changes = change("compression.type", "zstd")
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("compression.type", "zstd"),
+        ("compression.gzip.level", "+05"),
+        ("flush.ms", "0" * 30),
+        ("internal.segment.bytes", "1024"),
+    ],
+)
+def test_configs_without_a_counterpart_are_reported_as_ignored(name, value):
+    changes = change(name, value)
 
-    assert (changes.set, changes.unset, changes.ignored) == ({}, [], ["compression.type"])
+    assert (changes.set, changes.unset, changes.ignored) == ({}, [], [name])
 
 
 def test_only_lists_can_be_appended_to_and_subtracted_from():
