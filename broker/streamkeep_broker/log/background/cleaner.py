@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing
+from dataclasses import replace
 from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.background.due import (
@@ -29,9 +30,14 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.retention_clock import RetentionClock
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
+from streamkeep_common.records import unpack_header
+from streamkeep_common.records.markers import AbortedBatches
 from streamkeep_common.seams import Clock
 from streamkeep_common.settings import BrokerSettings
 from streamkeep_common.tasks import cancel_and_wait
+
+BATCHES_PER_TURN = 100
+"""How many markers and aborted batches the cleaner reads before it lets other tasks run."""
 
 _logger = logging.getLogger(__name__)
 
@@ -209,7 +215,9 @@ class Cleaner:
 
     async def _rewrite(self, due: Due) -> Passed:
         """Compact the log, replacing old segments with each compacted segment as soon as it is written."""
-        log, task, remaining = due.log, self._task_of(due), due.segments
+        log, remaining = due.log, due.segments
+        last_visible = await _last_visible_batch(log)
+        task = replace(self._task_of(due), last_visible_offset=last_visible)
         done: list[CleanedSegment] = []
         async with aclosing(self._heavy_work.do({"kind": CLEAN, "task": task.as_fields()})) as results:
             async for result in results:
@@ -250,6 +258,25 @@ class Cleaner:
             live_producers=list(log.producers.by_id),
             aborted=log.transactions.aborted.overlapping(log.compacted.cleaned_end, end_offset),
         )
+
+
+async def _last_visible_batch(log: PartitionLog) -> int:
+    """Return an offset in the last batch of which a read-committed consumer gets a record, or -1."""
+    offset = log.transactions.stable_end(log.high_watermark) - 1
+    if offset >= log.transactions.markers_end:
+        return offset
+    batches = 0
+    while offset >= log.log_start_offset:
+        (data, _), aborted = await log.read_with_aborted(offset, max_bytes=1, end_offset=log.log_end_offset)
+        if not data:
+            break
+        header = unpack_header(data)
+        if header.record_count and header not in AbortedBatches(aborted):
+            return offset
+        offset, batches = header.base_offset - 1, batches + 1
+        if batches % BATCHES_PER_TURN == 0:
+            await asyncio.sleep(0)
+    return -1
 
 
 def _has_expired_tombstones(log: PartitionLog, now_ms: int) -> bool:

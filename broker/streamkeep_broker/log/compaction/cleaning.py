@@ -57,6 +57,8 @@ class CleaningTask:
     """
     last_offset: int = -1
     """The offset of the log's last committed record, which is never removed."""
+    last_visible_offset: int = -1
+    """An offset in the last batch that is neither a marker nor aborted. Its last record is never removed."""
 
     def as_fields(self) -> dict[str, Any]:
         return asdict(self)
@@ -105,6 +107,7 @@ def clean(disk: Disk, task: CleaningTask, pace: Pace) -> Iterator[CleanedSegment
         aborted,
         task.stamp_ms,
         task.last_offset,
+        task.last_visible_offset,
     )
     for group in task.groups:
         if mapped := [segment for segment in group if segment[0] < mapped_end]:

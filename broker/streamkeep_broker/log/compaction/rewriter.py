@@ -67,6 +67,10 @@ class Rules(NamedTuple):
 
     Kafka never compacts its active segment, so programs read until they have seen this offset.
     """
+    last_visible_offset: int = -1
+    """An offset in the last batch that is neither a marker nor aborted. Its last record is kept too, because
+    consumers deliver nothing after it.
+    """
 
 
 class Survivors(NamedTuple):
@@ -109,9 +113,9 @@ class Rewriter:
         is_whole = len(left.indexes) == len(columns)
         is_last = self._is_producers_last(header)
         if left.tombstones_ms and not self.has_tombstones:
+            final = self._final_index(header, columns)
             self.has_tombstones = any(
-                columns.values[index] is None and columns.offsets[index] != self._rules.last_offset
-                for index in left.indexes
+                columns.values[index] is None for index in left.indexes if index != final
             )
         if is_whole and not left.tombstones_ms and (is_last or header.records_bytes >= UNCHANGED_FROM_BYTES):
             return [*self.finish(), flagged_frame(frame, header, COMPACTED)]
@@ -146,6 +150,13 @@ class Rewriter:
         """Return whether a tombstone or marker at this offset may be dropped once it is old enough."""
         return offset < self._rules.drop_below and offset != self._rules.last_offset
 
+    def _final_index(self, header: FrameHeader, columns: RecordColumns) -> int | None:
+        """Return the index of the batch's last record if it must stay because the log ends with it."""
+        rules = self._rules
+        is_last_visible = header.base_offset <= rules.last_visible_offset < header.next_offset
+        is_final = len(columns) and (is_last_visible or columns.offsets[-1] == rules.last_offset)
+        return len(columns) - 1 if is_final else None
+
     def _is_producers_last(self, header: FrameHeader) -> bool:
         """Return whether the batch or marker may be the last one of a producer that is still active."""
         return header.base_offset >= self._rules.last_batches.get(header.producer_id, header.next_offset)
@@ -166,8 +177,9 @@ class Rewriter:
     def _judge(self, header: FrameHeader, columns: RecordColumns) -> Survivors:
         rules, offsets, values = self._rules, columns.offsets, columns.values
         indexes = self._latest.survivors(columns.keys or [None] * len(columns), offsets)
-        if len(columns) and offsets[-1] == rules.last_offset and indexes[-1:] != [len(columns) - 1]:
-            indexes = [*indexes, len(columns) - 1]
+        final = self._final_index(header, columns)
+        if final is not None and indexes[-1:] != [final]:
+            indexes = [*indexes, final]
         flags = header.leader_flags & TOMBSTONES_DROPPED
         tombstones = [index for index in indexes if values[index] is None]
         if not tombstones:
@@ -176,7 +188,7 @@ class Rewriter:
             return Survivors(indexes, max(rules.now_ms, rules.stamp_ms), flags)
         met_ms = header.append_time_ms
         if rules.now_ms - met_ms >= rules.delete_retention_ms:
-            dropped = {index for index in tombstones if self._may_drop(offsets[index])}
+            dropped = {index for index in tombstones if index != final and self._may_drop(offsets[index])}
             if dropped:
                 indexes = [index for index in indexes if index not in dropped]
                 flags |= TOMBSTONES_DROPPED

@@ -87,6 +87,33 @@ async def test_aborted_records_go_at_once_and_markers_when_old_and_copied(sim):
     assert table.log.compacted.dropped_end == 5
 
 
+@pytest.mark.parametrize("ending", ["marker", "aborted", "open"])
+def test_the_last_tombstone_that_consumers_get_stays_whatever_follows_it(ending):
+    async def after_retention(table):
+        for _ in range(3):
+            await table.compact()
+            await asyncio.sleep(6)
+        return await read_committed(table.log)
+
+    async def story(sim):
+        _, table, history = await start(sim)
+        await write(table, *(history.record(1, key, EPOCH_MS, None) for key in (b"a", b"b")))
+        await write(table, history.marker(1, EPOCH_MS, commit=True))
+        if ending == "open":
+            await table.seal()
+        if ending != "marker":
+            await write(table, history.record(2, b"c", EPOCH_MS))
+        if ending == "aborted":
+            await write(table, history.marker(2, EPOCH_MS, commit=False))
+        assert await after_retention(table) == {1: b"b"}
+        await write(table, history.marker(2, EPOCH_MS, commit=False))
+        assert await after_retention(table) == {1: b"b"}
+        await write(table, *(history.record(3, b"d", EPOCH_MS), history.marker(3, EPOCH_MS, commit=True)))
+        assert list((await after_retention(table)).values()) == [b"d"]
+
+    run_simulation(0, story)
+
+
 @simulated
 async def test_a_read_that_a_pass_overtakes_shows_nothing_aborted(sim):
     _, table, history = await start(sim)

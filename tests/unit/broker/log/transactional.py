@@ -22,11 +22,11 @@ class History:
             return self.marker(producer, now_ms, commit=self._rng.random() < 0.5)
         return self.record(producer, b"%d" % self._rng.randrange(self._keys), now_ms)
 
-    def record(self, producer, key, now_ms):
+    def record(self, producer, key, now_ms, value=b"v" * 200):
         self.events.append((producer, key))
         return encode_batch(
             keys=[key],
-            values=[b"v" * 200],
+            values=[value],
             timestamps_ms=now_ms,
             producer_id=producer,
             producer_epoch=self._epoch(producer),
