@@ -113,6 +113,18 @@ def last_tombstone(client):
     yield "stays after compaction", found[0], found[-1], client.offset("deleted", LATEST)[1]
 
 
+def last_transaction(client):
+    client.create("ended", 2, configs=COMPACT_AT_ONCE)
+    producer = Producer(client, "ended", 2)
+    producer.init(producer_id=-1, producer_epoch=-1)
+    for value in (b"a", None):
+        producer.produce(0, value=value)
+        producer.end(commit=True)
+    eventually(lambda: contents(all_batches(client, "ended")), lambda now: now[0][1] > 0)
+    time.sleep(2)  # Lets further passes drop what they may.
+    yield "tombstone and marker stay", [offset for _, offset in contents(all_batches(client, "ended"))[-2:]]
+
+
 def trimmed_batches(client):
     client.create("trimmed")
     for _ in range(3):
@@ -140,6 +152,7 @@ def transactional_batches(client):
     aborted = [each.first_offset for each in response.aborted_transactions]
     yield "visible", [each.offset for each in records_of(response.records) if each.offset not in aborted]
     yield "aborted transactions", aborted
+    yield "aborted transactions, read_uncommitted", fetch(client, "batches").aborted_transactions
     yield "at the last stable offset", batches(client, "batches", 6, isolation=1)
     producer.end(commit=False)
 
@@ -165,9 +178,33 @@ def fetching_by_id(client):
             )
 
 
+def recreating(client):
+    def fetch_by(topic_id):
+        wanted = {"partition": 0, "fetch_offset": 0, "partition_max_bytes": 2**20}
+        response = client.call(FETCH_BY_ID[-1], topics=[{"topic_id": topic_id, "partitions": [wanted]}])
+        (found,) = response.responses[0].partitions
+        return code(found), [each.value for each in records_of(found.records)]
+
+    def create(value):
+        eventually(lambda: client.create("recreated"), lambda outcome: outcome == "NONE")
+        client.produce("recreated", batch(value))
+        return client.call(METADATA, topics=[{"name": "recreated"}]).topics[0].topic_id
+
+    old_id = create(b"old")
+    yield "before", fetch_by(old_id)
+    client.delete({"name": "recreated"})
+    eventually(lambda: client.metadata("recreated"), lambda found: found[0] != "NONE")
+    new_id = create(b"new")
+    yield "after", fetch_by(old_id), fetch_by(new_id)
+
+
 def blamed_records(client):
     client.create("blamed", configs=[("cleanup.policy", "compact")])
     cases = {"no key": keyed(b"a", None, b"b", None), "future": batch(b"a", b"b", timestamp=NOW_MS + 10**9)}
+    builder = DefaultRecordBatchBuilder(2, 0, False, -1, -1, -1, 2**30)
+    builder.append(0, NOW_MS, None, b"a", [])
+    builder.append(1, NOW_MS + 10**9, b"k", b"b", [])
+    cases["both"] = bytes(builder.build())
     for name, data in cases.items():
         topics = [{"name": "blamed", "partition_data": [{"index": 0, "records": data}]}]
         response = client.call(PRODUCE, acks=-1, timeout=TIMEOUT_MS, topic_data=topics)
@@ -176,6 +213,6 @@ def blamed_records(client):
 
 
 SCENARIOS = (
-    *(compacted_batches, last_tombstone, trimmed_batches, transactional_batches),
-    *(fetching_by_id, blamed_records),
+    *(compacted_batches, last_tombstone, last_transaction, trimmed_batches, transactional_batches),
+    *(fetching_by_id, recreating, blamed_records),
 )

@@ -186,6 +186,8 @@ def topic_configs(client):
     for number, (name, value) in enumerate(CONFIG_VALUES):
         outcome = client.create(f"configured-{number}", configs=[(name, value)])
         yield f"{name}={value}", outcome, client.configs(f"configured-{number}", name)[1].get(name)
+    repeated = [("retention.ms", "1000"), ("retention.ms", "2000")]
+    yield "repeated", client.create("repeated", configs=repeated), client.configs("repeated", "retention.ms")
     yield "missing topic", client.configs("missing")
     yield "invalid topic", client.configs("a b")
     yield "other broker", client.configs("7", kind=BROKER)
@@ -236,6 +238,9 @@ def altering_configs(client):
     yield "set to null", client.alter("altered", (SET, "retention.ms", None))
     yield "set twice", client.alter("altered", *[(SET, "retention.ms", "1")] * 2)
     yield "unknown name", client.alter("altered", (SET, "no.such.config", "1"))
+    yield "delete an unknown name", client.alter("altered", (DELETE, "no.such.config", None))
+    lags = (SET, "min.compaction.lag.ms", "6"), (SET, "max.compaction.lag.ms", "5")
+    yield "contradictory lags", client.alter("altered", *lags)
     yield "missing topic", client.alter("missing", (SET, "retention.ms", "1"))
     yield "broker", client.alter("1", (SET, "log.cleaner.threads", "2"), kind=BROKER)
     throttle = "leader.replication.throttled.rate"

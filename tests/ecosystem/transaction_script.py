@@ -65,9 +65,9 @@ class Producer:
             retried(partial(self._client.call, ADD_OFFSETS_TO_TXN, group_id=self._name, **self.identity))
         )
 
-    def produce(self, sequence, partition=0, **identity):
+    def produce(self, sequence, partition=0, value=b"a", **identity):
         _, producer_id, epoch = (self.identity | identity).values()
-        records = batch(b"a", producer=(producer_id, epoch, sequence), transactional=True)
+        records = batch(value, producer=(producer_id, epoch, sequence), transactional=True)
         topics = [{"name": self._name, "partition_data": [{"index": partition, "records": records}]}]
         fields = {"transactional_id": self._name, "acks": -1, "timeout": TIMEOUT_MS, "topic_data": topics}
         api = PRODUCE[self._protocol]

@@ -26,6 +26,8 @@ from streamkeep_common.settings.kafka_names import TOPIC_CONFIGS, ConfigType
 
 _DEFAULTS: Final = TOPIC_SETTINGS.defaults()
 
+_LAGS: Final = ("min_compaction_lag_ms", "max_compaction_lag_ms")
+
 _FIXED_CONFIGS: Final = {"compression.type": "producer", "remote.storage.enable": "false"}
 """The ignored configs that tools read even if they were never set, each with the value that is in effect."""
 
@@ -48,7 +50,7 @@ class SettingChanges:
 
 
 def setting_changes(configs: Sequence[IncrementalConfig], topic: TopicImage | None) -> SettingChanges:
-    """Translate a client's Kafka config changes into changes to a topic, which is None if it is new.
+    """Translate a client's Kafka config changes into changes to a topic, which is None if it starts afresh.
 
     Raises InvalidRequestError, UnknownSettingError or InvalidSettingError.
     """
@@ -62,6 +64,8 @@ def setting_changes(configs: Sequence[IncrementalConfig], topic: TopicImage | No
         if config.config_operation not in tuple(ConfigOperation):
             raise InvalidRequestError(f"Unknown config operation {config.config_operation}.")
         if row is None and name not in IGNORED_CONFIGS:
+            if config.config_operation == ConfigOperation.DELETE:
+                continue
             raise UnknownSettingError(f"Unknown topic config name: {name[:80]}")
         if config.config_operation == ConfigOperation.DELETE:
             changes.unset_configs.append(name)
@@ -72,7 +76,20 @@ def setting_changes(configs: Sequence[IncrementalConfig], topic: TopicImage | No
         else:
             changes.configs[name] = _new_value(config, row.type, current.get(name, _DEFAULTS[row.setting]))
             changes.set[row.setting] = row.to_setting(changes.configs[name])
+    _check_lags(changes, {} if topic is None else topic.settings)
     return changes
+
+
+def _check_lags(changes: SettingChanges, current: Mapping[str, str]) -> None:
+    """Refuse a change after which the least compaction lag would exceed the greatest."""
+    if changes.set.keys().isdisjoint(_LAGS):
+        return
+    after = {**_DEFAULTS, **current, **{name: _DEFAULTS[name] for name in changes.unset}, **changes.set}
+    least_ms, greatest_ms = (int(after[name]) for name in _LAGS)
+    if 0 <= greatest_ms < least_ms:
+        raise InvalidSettingError(
+            f"min.compaction.lag.ms ({least_ms}) must not exceed max.compaction.lag.ms ({greatest_ms})"
+        )
 
 
 def _new_value(config: IncrementalConfig, kind: ConfigType, current: str) -> str:

@@ -158,9 +158,9 @@ class Fetch:
             topic, refusal = known.name, self._call.check(READ, TOPIC, known.name)
         else:
             topic, refusal = "", ErrorCode.UNKNOWN_TOPIC_ID
-        responses = []
+        responses, aborted = [], () if self._is_committed else None
         for asked in wanted.partitions:
-            response = PartitionData(partition_index=asked.partition)
+            response = PartitionData(partition_index=asked.partition, aborted_transactions=aborted)
             try:
                 response.error_code = refusal or self._open(topic, asked, response)
             except StreamkeepError as error:

@@ -22,7 +22,7 @@ from streamkeep_broker.kafka.records.batches import (
 )
 from streamkeep_broker.kafka.records.cache import BatchCache
 from streamkeep_broker.kafka.records.fetched import FetchedBatch
-from streamkeep_broker.kafka.records.invalid import find_invalid_records
+from streamkeep_broker.kafka.records.invalid import MISSING_KEY, find_invalid_records
 from streamkeep_broker.kafka.records.produced import ProducedBatch, convert_produced
 from streamkeep_broker.kafka.wire.errors import ErrorCode, Overrides, error_code
 from streamkeep_broker.kafka.wire.records import (
@@ -232,7 +232,7 @@ class Produce:
             self._retries.refused(topic, index, header)
         blames_records = isinstance(pending.error, MissingKeyError | InvalidTimestampError)
         if header is not None and blames_records and self._call.version >= _RECORD_ERRORS_SINCE:
-            pending.response.record_errors = await self._record_errors(topic, index, header, records)
+            _blame(pending.response, await self._record_errors(topic, index, header, records))
 
     async def _record_errors(
         self, topic: str, index: int, header: BatchHeader, records: bytes
@@ -349,6 +349,14 @@ def _as_transactional(produced: ProducedBatch, client_epoch: int, partition: Par
         converted=produced.converted._replace(client_epoch=client_epoch),
         is_verbatim=produced.is_verbatim and is_first_transaction,
     )
+
+
+def _blame(response: PartitionProduceResponse, errors: list[RecordError]) -> None:
+    """Add the invalid records to a refusal. As in Kafka, a refused timestamp among them decides its code."""
+    response.record_errors = errors
+    reasons = [it.batch_index_error_message for it in errors if it.batch_index_error_message != MISSING_KEY]
+    if reasons and response.error_code != ErrorCode.INVALID_TIMESTAMP:
+        response.error_code, response.error_message = ErrorCode.INVALID_TIMESTAMP, reasons[0]
 
 
 def _is_temporary(error: StreamkeepError | None) -> bool:

@@ -245,7 +245,7 @@ class ConfigHandlers(Handlers):
             for each in resource.configs
         ):
             return Failure(ErrorCode.INVALID_REQUEST, "Only the operation DELETE takes a null value.")
-        topic = self.broker.image().topic(name)
+        topic = None if resets_others else self.broker.image().topic(name)
         try:
             changes = setting_changes(resource.configs, topic)
         except StreamkeepError as error:

@@ -90,7 +90,8 @@ class TopicHandlers(Handlers):
         if topic.assignments and (failure := self._forwarder.check_level("a replica assignment")):
             return failure
         assigned = sorted(topic.assignments, key=lambda each: each.partition_index)
-        configs = [IncrementalConfig(name=each.name, value=each.value) for each in topic.configs]
+        values = {each.name: each.value for each in topic.configs}  # As in Kafka, the last value counts.
+        configs = [IncrementalConfig(name=name, value=value) for name, value in values.items()]
         try:
             changes = setting_changes(configs, None)
         except StreamkeepError as error:

@@ -6,6 +6,7 @@ This module performs no I/O.
 from __future__ import annotations
 
 from collections.abc import Generator
+from typing import Final
 
 from streamkeep_broker.kafka.records import compiled
 from streamkeep_broker.kafka.records.batches import HEADER_BYTES, NO_TIMESTAMP, BatchHeader, decompress_rows
@@ -13,6 +14,8 @@ from streamkeep_broker.kafka.records.produced import STEP_ITEMS
 from streamkeep_common.limits import MAX_HEADERS_PER_BATCH, MAX_HEADERS_PER_RECORD, MAX_TIMESTAMP_MS
 from streamkeep_common.records import codec_of
 from streamkeep_common.settings import TopicSettings
+
+MISSING_KEY: Final = "a compacted topic needs a key"
 
 
 def find_invalid_records(
@@ -32,7 +35,7 @@ def find_invalid_records(
         if not lowest_ms <= each <= highest_ms and each != NO_TIMESTAMP
     }
     if settings.compacts:
-        invalid |= dict.fromkeys(reader.null_keys, "a compacted topic needs a key")
+        invalid |= dict.fromkeys(reader.null_keys, MISSING_KEY)
     return dict(sorted(invalid.items()))
 
 

@@ -100,6 +100,13 @@ async def test_creation_reports_the_defaults_and_configs_that_the_topic_got(clie
     ] == [("cleanup.policy", "compact")]
 
 
+async def test_a_new_topic_gets_the_last_value_of_a_repeated_config(client, name):
+    repeated = [CreatableTopicConfig(name="retention.ms", value=value) for value in ("1000", "2000")]
+    await create(client, CreatableTopic(name=name, configs=repeated))
+
+    assert await overrides(client, name) == {"retention.ms": "2000"}
+
+
 async def test_each_topic_of_a_request_succeeds_or_fails_by_itself(cluster, client, name):
     assignment = topics.CreatableReplicaAssignment(partition_index=0, broker_ids=[9])
     expected = [

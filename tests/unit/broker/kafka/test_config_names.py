@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from streamkeep_broker.kafka.configs import (
     IGNORED_CONFIGS,
+    SettingChanges,
     describe_topic,
     setting_changes,
 )
@@ -142,6 +143,18 @@ def test_configs_without_a_counterpart_are_reported_as_ignored(name, value):
     changes = change(name, value)
 
     assert (changes.set, changes.unset, changes.ignored) == ({}, [], [name])
+
+
+def test_deleting_an_unknown_config_changes_nothing():
+    assert change("retention.hours", None, ConfigOperation.DELETE) == SettingChanges()
+
+
+def test_the_least_compaction_lag_must_not_exceed_the_greatest():
+    assert change("min.compaction.lag.ms", "5", current={"max_compaction_lag_ms": "5"}).set
+    with pytest.raises(InvalidSettingError, match="must not exceed"):
+        change("min.compaction.lag.ms", "6", current={"max_compaction_lag_ms": "5"})
+    with pytest.raises(InvalidSettingError, match="must not exceed"):
+        change("max.compaction.lag.ms", "5", current={"min_compaction_lag_ms": "6"})
 
 
 def test_only_lists_can_be_appended_to_and_subtracted_from():

@@ -117,6 +117,7 @@ async def test_every_version_writes_and_reads_records(world, client):
         response = await fetch(client, "t", version=version, topic_id=partition_image(world).topic_id)
         assert values(response) == [b"%d" % each for each in PRODUCE.versions]
         assert response.high_watermark == response.last_stable_offset == len(PRODUCE.versions)
+        assert response.aborted_transactions is None, "only read_committed gets a list"
     assert (await fetch(client, "t", version=13, topic_id=b"x" * 16)).error_code == ErrorCode.UNKNOWN_TOPIC_ID
 
 
@@ -140,6 +141,7 @@ async def test_only_the_invalid_records_of_a_batch_are_blamed(world, client):
     assert await blamed(good, keyless, good, keyless) == (ErrorCode.INVALID_RECORD, [1, 3])
     assert await blamed(good, good, future) == (ErrorCode.INVALID_TIMESTAMP, [2])
     assert await blamed(good, negative, keyless) == (ErrorCode.INVALID_TIMESTAMP, [1, 2])
+    assert await blamed(keyless, good, future) == (ErrorCode.INVALID_TIMESTAMP, [0, 2])
     assert await blamed(good) == (ErrorCode.NONE, [])
 
 
