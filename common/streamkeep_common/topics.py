@@ -34,6 +34,9 @@ TRANSACTIONS_PARTITIONS = 16
 It can never change, because transactional ids are hashed to these partitions.
 """
 
+SCHEMAS_TOPIC = "__schemas"
+"""The topic that stores the schema registry's state. Brokers treat it like any other."""
+
 _ALLOWED = re.compile(r"[a-zA-Z0-9._-]+")
 
 

@@ -21,6 +21,7 @@ from streamkeep.security import CREDENTIAL_OPTIONS, TLS_OPTIONS, ClientSecurity
 from streamkeep_common.limits import MAX_GROUP_NAME, MIB
 from streamkeep_common.records import Codec
 from streamkeep_common.text_files import text_of
+from streamkeep_common.topics import SCHEMAS_TOPIC
 
 STATE_PREFIX: Final = "__mirror."
 """The prefix that, followed by a link's name, names the link's state topic, consumer group and transactional
@@ -166,10 +167,11 @@ class LinkConfig:
 
     def selects_topic(self, topic: str) -> bool:
         """Return whether the link copies this topic. The state topics of links, and the `.diverged` topics
-        that keep truncated records, are never copied.
+        that keep truncated records, are never copied. The schema registry's topic is, unless it is excluded.
         """
         is_local = topic.startswith(STATE_PREFIX) or topic.endswith(DIVERGED_SUFFIX)
-        return not is_local and _matches(topic, self.topics) and not _matches(topic, self.exclude_topics)
+        is_included = topic == SCHEMAS_TOPIC or _matches(topic, self.topics)
+        return not is_local and is_included and not _matches(topic, self.exclude_topics)
 
     def selects_group(self, group: str) -> bool:
         """Return whether this group's offsets are copied. Mirror links' own internal groups never are."""

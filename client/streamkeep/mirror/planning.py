@@ -10,11 +10,12 @@ from typing import NamedTuple
 
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.source import SourceCluster, SourceTopic
-from streamkeep_common.authorization.terms import GROUP, TOPIC, WILDCARD
+from streamkeep_common.authorization.terms import GROUP, SUBJECT, TOPIC, WILDCARD
 from streamkeep_common.errors import ClusterMismatchError
 from streamkeep_common.image.access import Acl
 from streamkeep_common.mirroring import LOCAL_SETTINGS, MIRROR_STATES
 from streamkeep_common.settings.topic import COMPACT
+from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, NewTopic, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, TOPIC_PROMOTING
 from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
@@ -193,7 +194,9 @@ def settings_in(topic: TopicInfo) -> dict[str, str]:
 
 
 def _concerns_link(config: LinkConfig, acl: Acl) -> bool:
-    """Return whether the ACL can apply to a topic or group that the link selects."""
+    """Return whether the ACL can apply to a topic, group or subject that the link copies."""
+    if acl.resource_type == SUBJECT:
+        return config.selects_topic(SCHEMAS_TOPIC)
     if acl.resource_type not in (TOPIC, GROUP):
         return False
     is_topic = acl.resource_type == TOPIC

@@ -15,12 +15,14 @@ ALL = "all"
 TOPIC = "topic"
 GROUP = "group"
 TRANSACTIONAL_ID = "transactional-id"
+SUBJECT = "subject"
 CLUSTER = "cluster"
 
 OPERATIONS = {
     TOPIC: (READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE),
     GROUP: (READ, DELETE, DESCRIBE),
     TRANSACTIONAL_ID: (WRITE, DESCRIBE),
+    SUBJECT: (READ, WRITE, DELETE, ALTER, DESCRIBE),
     CLUSTER: (CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, IDEMPOTENT_WRITE),
 }
 """The operations that apply to each resource type."""

@@ -67,7 +67,7 @@ class Acl(NamedTuple):
     """Allows, or with `deny` forbids, one operation: `Acl("User:alice", "write", "topic", "orders")`.
 
     `operation` is read, write, create, delete, alter, describe, cluster-action, idempotent-write or all.
-    `resource_type` is topic, group, transactional-id or cluster; the cluster has no name. The name `*` and
+    `resource_type` is topic, group, transactional-id, subject or cluster, which has no name. The name `*` and
     the principal `User:*` match all. With `prefix` the rule covers every name that starts with `name`. `host`
     is an IP address, a network such as `10.0.0.0/8`, or `*`.
     """

@@ -18,7 +18,7 @@ MIN_FEATURE_LEVEL = 3
 
 Only the cluster's current level counts: old records in the metadata log may name lower levels.
 """
-MAX_FEATURE_LEVEL = 11
+MAX_FEATURE_LEVEL = 12
 
 COMPACTION_FEATURE_LEVEL = 4
 """The feature level that allows compacted topics. An older broker would delete their records by age."""
@@ -62,6 +62,11 @@ KAFKA_ADMIN_FEATURE_LEVEL = 11
 assignments of new partitions, the credentials of a single SCRAM mechanism, and a committed leader epoch of 0.
 """
 
+SUBJECT_ACLS_FEATURE_LEVEL = 12
+"""The feature level that allows ACLs on the schema registry's subjects. An older broker could not list its
+ACLs to Kafka's clients if they included one.
+"""
+
 INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
 """The names of the internal topics, each with the feature level that reserves it."""
 
@@ -75,6 +80,7 @@ FEATURE_LEVELS = {
     KAFKA_TRANSACTIONS_FEATURE_LEVEL: "transactions of Kafka clients",
     MIRROR_FEATURE_LEVEL: "mirroring between clusters",
     RECOVERY_FEATURE_LEVEL: "safer recoveries and switchovers; job accounting; more of Kafka's admin APIs",
+    SUBJECT_ACLS_FEATURE_LEVEL: "ACLs on the schema registry's subjects",
 }
 """A description of what each supported level adds, for display."""
 

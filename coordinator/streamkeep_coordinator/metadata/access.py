@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
-from streamkeep_common.authorization.terms import TOPIC, USER_PREFIX
+from streamkeep_common.authorization.terms import SUBJECT, TOPIC, USER_PREFIX
 from streamkeep_common.authorization.validation import (
     MAX_QUOTA_LIMIT,
     check_acl,
@@ -22,6 +22,7 @@ from streamkeep_common.image import (
     KAFKA_ADMIN_FEATURE_LEVEL,
     KAFKA_FEATURE_LEVEL,
     SECURITY_FEATURE_LEVEL,
+    SUBJECT_ACLS_FEATURE_LEVEL,
     Acl,
     ClusterImage,
     Quota,
@@ -105,6 +106,8 @@ def alter_acls(image: ClusterImage, request: AlterAclsRequest) -> Decision[Alter
     if len(request.add) + len(request.remove) > MAX_ITEMS_PER_REQUEST:
         raise InvalidRequestError(f"one request may change at most {MAX_ITEMS_PER_REQUEST} ACLs")
     to_add, to_remove = _checked(request.add), _checked(request.remove)
+    if any(acl.resource_type == SUBJECT for acl in to_add):
+        check_level(image, SUBJECT_ACLS_FEATURE_LEVEL, "an ACL on a subject")
     if both := set(to_add) & set(to_remove):
         raise InvalidRequestError(f"the rule `{min(both)}` is both added and removed")
     added = [acl_to_record(acl) for acl in to_add if not image.access.has_acl(acl)]

@@ -1151,7 +1151,7 @@ class AclRecord(_message.Message):
     operation: _builtins.str
     """read, write, create, delete, alter, describe, cluster-action, idempotent-write or all."""
     resource_type: _builtins.str
-    """topic, group, transactional-id or cluster."""
+    """topic, group, transactional-id, subject or cluster."""
     name: _builtins.str
     """The resource's name; `*` = every resource of that type. Empty for the cluster."""
     prefix: _builtins.bool

@@ -115,7 +115,11 @@ class AclHandlers(Handlers):
                 page = await Forwarder(self.broker).call(methods.LIST_ACLS, request, call.info)
             except StreamkeepError as error:
                 return Failure.of_cluster(error)
-            found.update((acl, acls.to_binding(acl)) for acl in map(acl_from_record, page.acls))
+            found.update(
+                (acl, acls.to_binding(acl))
+                for acl in map(acl_from_record, page.acls)
+                if acl.resource_type in acls.RESOURCE_TYPES.values()  # Kafka has no rules for subjects.
+            )
             if not page.more:
                 return found
             request = ListAclsRequest(after=page.acls[-1])
