@@ -25,6 +25,7 @@ SECTIONS = {
             "streamctl.commands.console:console",
             "Show the cluster in a web browser: health, topics, records, groups, SQL and more.",
         ),
+        "registry": LazyCommand("streamctl.commands.registry:registry", "Run the built-in schema registry."),
         "cheat": LazyCommand(
             "streamctl.commands.cheat.command:cheat", "Show worked examples, a page at a time."
         ),

@@ -566,6 +566,7 @@ LINES = {
 UNPROMISED = {
     "demo": "The demo's measurements.",
     "console": "The console's link.",
+    "registry run": "The registry's URL.",
     "broker inventory": "Each log directory with its cluster, its broker and its logs.",
     "coordinator rebuild": "The cluster's id and new epoch, and the brokers and topics that were found.",
     "coordinator recover": "The coordinators that are dropped, and the state that is kept.",

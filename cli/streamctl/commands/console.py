@@ -127,16 +127,17 @@ async def local_console(name: str, bootstrap: str, security: ClientSecurity) -> 
 def _options(
     invocation: Invocation, *, listen: str | None, read_only: bool | None, sql: bool | None, **flags: Any
 ) -> ConsoleOptions:
-    from streamctl.console.options import ConsoleOptions, parse_listen
+    from streamctl.console.options import DEFAULT_PORT, ConsoleOptions
     from streamctl.contexts.security import security_of
     from streamctl.contexts.target import find_target
+    from streamkeep.web.addresses import parse_listen
 
     if sql and not _has_sql():
         raise CommandError("--sql needs the extra 'tables': pip install '/path/to/streamkeep[tables]'")
     target = find_target(invocation)
     name = "dev" if target.is_local else target.bootstrap.partition(",")[0]
     with usage_errors():
-        host, port = ("127.0.0.1", None) if listen is None else parse_listen(listen)
+        host, port = ("127.0.0.1", None) if listen is None else parse_listen(listen, DEFAULT_PORT)
         return ConsoleOptions(
             target.context.name if target.context else name,
             target.bootstrap,

@@ -5,7 +5,6 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -13,6 +12,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from streamkeep.security import ClientSecurity
+from streamkeep.web.addresses import is_loopback
 
 DEFAULT_PORT = 7100
 _DEFAULT_PORTS = {"http": 80, "https": 443}
@@ -84,18 +84,3 @@ def origin_of(url: str) -> str:
     host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
     port = "" if parts.port in (None, _DEFAULT_PORTS[parts.scheme]) else f":{parts.port}"
     return f"{parts.scheme}://{host}{port}"
-
-
-def parse_listen(text: str) -> tuple[str, int]:
-    """Parse HOST:PORT, with an IPv6 address in brackets. Raises ValueError."""
-    found = re.fullmatch(r"(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9._-]+)):([0-9]{1,5})", text)
-    if found is None or int(found[3]) > 65_535:
-        raise ValueError(f"'{text}' is not HOST:PORT, such as 127.0.0.1:{DEFAULT_PORT}")
-    return found[1] or found[2], int(found[3])
-
-
-def is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

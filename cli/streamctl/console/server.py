@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import socket
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 
 import uvicorn
 from starlette.applications import Starlette
@@ -23,13 +22,11 @@ from streamctl.console.pages import NAVIGATION, SECTIONS, sql
 from streamctl.console.rendering import environment
 from streamctl.console.routing import Endpoint, respond
 from streamctl.console.sampler import Sampler
-from streamctl.console.sessions import LoginAttempts, OneTimeLink, Sessions
+from streamctl.console.sessions import OneTimeLink, Sessions
 from streamctl.console.visit import Console, Link, Visit
 from streamctl.errors import CommandError, ExitCode
-
-_MAX_CONNECTIONS = 1_000
-_SHUTDOWN_TIMEOUT_S = 2
-_UNAUTHENTICATED = ("", "none", "anonymous")
+from streamkeep.web.logins import UNAUTHENTICATED, LoginAttempts
+from streamkeep.web.serving import http_server, listen, running
 
 
 @asynccontextmanager
@@ -42,7 +39,7 @@ async def serving(
     the console cannot listen, or if `options.login` is set and the cluster does not authenticate clients.
     """
     caller = await cluster.admin.who_am_i()
-    if options.login and caller.mechanism in _UNAUTHENTICATED:
+    if options.login and caller.mechanism in UNAUTHENTICATED:
         raise CommandError(
             "--login needs a cluster that authenticates, and credentials for the console", ExitCode.USAGE
         )
@@ -64,31 +61,13 @@ async def serving(
         guarded = Guard(
             _application(console), console.sessions, origins, read_only=options.read_only, root=options.root
         )
-        server = _Server(_config(guarded, options))
+        server = _server(guarded, options)
         await console.sampler.sample()
-        async with _running(console, server, listener):
-            yield console
-
-
-@asynccontextmanager
-async def _running(console: Console, server: uvicorn.Server, listener: socket.socket) -> AsyncIterator[None]:
-    """Run the server and its background tasks. If one of them fails, the block ends with that error."""
-    owner = asyncio.current_task()
-    assert owner is not None
-    serve = asyncio.create_task(server.serve([listener]))
-    background = [asyncio.create_task(each.run()) for each in (console.sampler, console.sessions)]
-    for task in (serve, *background):
-        task.add_done_callback(lambda _task: server.should_exit or owner.cancel())
-    try:
-        yield
-    finally:
-        server.should_exit = True
-        for task in background:
-            task.cancel()
-        await console.sessions.end_all()
-        for outcome in await asyncio.gather(serve, *background, return_exceptions=True):
-            if isinstance(outcome, Exception):
-                raise outcome
+        async with running(server, listener, console.sampler.run(), console.sessions.run()):
+            try:
+                yield console
+            finally:
+                await console.sessions.end_all()
 
 
 def _navigation(options: ConsoleOptions) -> list[Link]:
@@ -110,48 +89,21 @@ def _application(console: Console) -> ASGIApp:
     return Starlette(routes=[static, *routes])
 
 
-def _config(app: ASGIApp, options: ConsoleOptions) -> uvicorn.Config:
-    config = uvicorn.Config(
-        app,
-        http="h11",
-        ws="none",
-        lifespan="off",
-        log_config=None,
-        access_log=False,
-        server_header=False,
-        proxy_headers=False,
-        limit_concurrency=_MAX_CONNECTIONS,
-        timeout_graceful_shutdown=_SHUTDOWN_TIMEOUT_S,
-        ssl_certfile=options.https_certificate_file,
-        ssl_keyfile=options.https_key_file,
-    )
+def _server(app: ASGIApp, options: ConsoleOptions) -> uvicorn.Server:
     try:
-        config.load()
+        return http_server(app, options.https_certificate_file, options.https_key_file)
     except OSError as error:
         raise CommandError(
             f"the HTTPS certificate and key cannot be loaded: {error}", ExitCode.USAGE
         ) from None
-    return config
-
-
-class _Server(uvicorn.Server):
-    """The HTTP server, without signal handlers. streamctl handles signals by cancelling the command."""
-
-    @contextmanager
-    def capture_signals(self) -> Iterator[None]:
-        yield
 
 
 def _listen(options: ConsoleOptions) -> socket.socket:
-    family = socket.AF_INET6 if ":" in options.host else socket.AF_INET
     port = DEFAULT_PORT if options.port is None else options.port
     try:
-        listener = socket.create_server((options.host, port), family=family)
+        return listen(options.host, port)
     except OSError as error:
         if error.errno != errno.EADDRINUSE or options.port is not None or options.public_url:
             reason = error.strerror.partition(" (")[0] if error.strerror else error
             raise CommandError(f"cannot listen on {options.host}:{port}: {reason}; see --listen") from None
-        listener = socket.create_server((options.host, 0), family=family)
-    # Accepted connections inherit this. Without it, a small response waits 40 ms for a delayed ACK.
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return listener
+        return listen(options.host, 0)

@@ -1,10 +1,10 @@
-"""Browser sessions, the one-time links that open them, and the limit on failed logins."""
+"""Browser sessions, and the one-time links that open them."""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
@@ -20,10 +20,6 @@ IDLE_TIMEOUT_S = 30 * 60
 MAX_AGE_S = 12 * 3_600
 MAX_SESSIONS = 100
 MAX_SESSIONS_PER_USER = 10
-ATTEMPT_WINDOW_S = 60
-MAX_ATTEMPTS_PER_USER = 5
-MAX_ATTEMPTS_PER_ADDRESS = 30
-MAX_ATTEMPTS = 600
 _SWEEP_INTERVAL_S = 10.0
 
 V = TypeVar("V")
@@ -160,33 +156,3 @@ class OneTimeLink:
         self._token = new_token()
         self._announce(self.url)
         return True
-
-
-class LoginAttempts:
-    """Limits the number of failed logins per minute: for each user, for each client address, and in total."""
-
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self._window_s = clock.monotonic()
-        self._counts: Counter[tuple[str, str]] = Counter()
-
-    def admit(self, user: str, address: str) -> bool:
-        """Return whether a login attempt is within the limits. `user` is empty for a login with a token.
-
-        An admitted attempt counts as failed until `succeeded` is called for it.
-        """
-        if self._clock.monotonic() - self._window_s >= ATTEMPT_WINDOW_S:
-            self._window_s = self._clock.monotonic()
-            self._counts.clear()
-        limits = self._limits(user, address)
-        if any(self._counts[key] >= limit for key, limit in limits.items()):
-            return False
-        self._counts.update(limits.keys())
-        return True
-
-    def succeeded(self, user: str, address: str) -> None:
-        self._counts -= Counter(self._limits(user, address).keys())
-
-    def _limits(self, user: str, address: str) -> dict[tuple[str, str], int]:
-        limits = {("all", ""): MAX_ATTEMPTS, ("address", address): MAX_ATTEMPTS_PER_ADDRESS}
-        return limits | ({("user", user): MAX_ATTEMPTS_PER_USER} if user else {})

@@ -17,13 +17,14 @@ from streamctl.console.charts import Chart
 from streamctl.console.listing import Grid, Listing, Shown, listing, url
 from streamctl.console.options import ConsoleOptions
 from streamctl.console.sampler import Sampler
-from streamctl.console.sessions import LoginAttempts, OneTimeLink, Recent, Session, Sessions
+from streamctl.console.sessions import OneTimeLink, Recent, Session, Sessions
 from streamctl.console.snapshot import Scope, Snapshot
 from streamctl.errors import CommandError, ExitCode
 from streamctl.escaping import escape_text
 from streamctl.reports.table import Table
 from streamctl.sql.restricted import QueryResult
 from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError, StreamkeepError
+from streamkeep.web.logins import LoginAttempts
 
 _MAX_DIGITS = 18
 

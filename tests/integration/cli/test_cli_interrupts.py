@@ -107,6 +107,7 @@ def test_a_benchmark_that_is_interrupted_shows_what_it_has_measured(streamctl: S
 ASKING = {
     "whoami": "",
     "console": "",
+    "registry run": "--listen 127.0.0.1:0",
     "topic add-partitions": "t 9",
     "topic alter": "t --set retention_ms=1",
     "topic create": "t",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from contextlib import AsyncExitStack
-from dataclasses import replace
 
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
@@ -13,15 +12,14 @@ from streamctl.console.guard import LOGIN_PATH, cookie_name
 from streamctl.console.routing import FAILURES, Section, describe_failure
 from streamctl.console.sessions import Session
 from streamctl.console.visit import Visit
-from streamctl.errors import CommandError
-from streamkeep import Admin, Client
+from streamkeep import Admin
 from streamkeep.errors import AuthenticationFailedError
 from streamkeep.security import ClientSecurity, Credentials, Password, Token
+from streamkeep.web.logins import MAX_USER_LENGTH, logged_in, without_identity
 
 section = Section("Session", LOGIN_PATH)
 
 _LOCAL_URL = re.compile(r"/(?![/\\])[!-~]*")
-_MAX_USER_LENGTH = 128
 
 
 @section.route("GET", LOGIN_PATH)
@@ -46,7 +44,7 @@ async def log_in(visit: Visit) -> Response:
     if not console.options.login:
         return _form(visit, 403, "this console has no login; open the link that it printed")
     user, password, token = form.get("user", ""), form.get("password", ""), form.get("token", "").strip()
-    if bool(token) == bool(user or password) or bool(user) != bool(password) or len(user) > _MAX_USER_LENGTH:
+    if bool(token) == bool(user or password) or bool(user) != bool(password) or len(user) > MAX_USER_LENGTH:
         return _form(visit, 400, "give either a user and a password, or a token")
     address = visit.request.client.host if visit.request.client else ""
     if not console.attempts.admit(user, address):
@@ -76,18 +74,13 @@ async def _personal_session(visit: Visit, credentials: Credentials) -> Session:
     """
     console = visit.console
     assert console.options.security.tls is not None
-    tls = replace(console.options.security.tls, certificate_file=None, key_file=None)
-    timeout_ms = round(console.cluster.client.request_timeout_s * 1_000)
+    tls, timeout_s = without_identity(console.options.security.tls), console.cluster.client.request_timeout_s
+    client, principal = await logged_in(console.options.bootstrap, tls, credentials, timeout_s)
     async with AsyncExitStack() as on_failure:
-        client = Client(
-            console.options.bootstrap, request_timeout_ms=timeout_ms, tls=tls, credentials=credentials
-        )
-        await on_failure.enter_async_context(client)
-        cluster = Cluster(client, Admin(client, request_timeout_ms=timeout_ms), console.cluster.warn)
-        caller = await cluster.admin.who_am_i()
-        if caller.mechanism not in ("scram", "oidc"):
-            raise CommandError("cannot log in, because the cluster does not check passwords or tokens")
-        session = Session(caller.principal, cluster, ClientSecurity(tls, credentials), is_personal=True)
+        on_failure.push_async_callback(client.close)
+        admin = Admin(client, request_timeout_ms=round(timeout_s * 1_000))
+        cluster = Cluster(client, admin, console.cluster.warn)
+        session = Session(principal, cluster, ClientSecurity(tls, credentials), is_personal=True)
         await console.sessions.open(session)
         on_failure.pop_all()
     return session

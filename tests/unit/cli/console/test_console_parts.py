@@ -26,6 +26,7 @@ from streamctl.reports.groups import GroupView, PartitionLag
 from streamctl.reports.health import ClusterState
 from streamkeep import TopicPartition
 from streamkeep.security import ClientSecurity
+from streamkeep.web import logins
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo, TopicInfo, TopicSetting
 from streamkeep_proto.v1.groups_pb2 import GroupInfo, MemberInfo
@@ -101,16 +102,15 @@ async def test_a_personal_session_ends_when_idle_or_old_and_refreshes_do_not_pro
 
 def test_only_failed_logins_count_and_only_for_a_minute():
     clock = SimpleNamespace(now_s=0, monotonic=lambda: clock.now_s)
-    attempts = sessions.LoginAttempts(clock)
+    attempts = logins.LoginAttempts(clock)
     for _ in range(100):
         assert attempts.admit("ana", "here")
         attempts.succeeded("ana", "here")
-    assert sum(attempts.admit("ana", f"host-{each}") for each in range(100)) == sessions.MAX_ATTEMPTS_PER_USER
+    assert sum(attempts.admit("ana", f"host-{each}") for each in range(100)) == logins.MAX_ATTEMPTS_PER_USER
     assert (
-        sum(attempts.admit(f"user-{each}", "here") for each in range(100))
-        == sessions.MAX_ATTEMPTS_PER_ADDRESS
+        sum(attempts.admit(f"user-{each}", "here") for each in range(100)) == logins.MAX_ATTEMPTS_PER_ADDRESS
     )
-    clock.now_s = sessions.ATTEMPT_WINDOW_S
+    clock.now_s = logins.ATTEMPT_WINDOW_S
     assert attempts.admit("ana", "here")
 
 

@@ -1,0 +1,86 @@
+"""`streamctl registry`: run the built-in schema registry."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from streamctl.errors import CommandError
+from streamctl.invocation import Invocation, cluster_options, pass_invocation, usage_errors
+from streamctl.ui.command_groups import NounGroup
+from streamctl.ui.output import emit, note
+
+if TYPE_CHECKING:
+    from streamctl.cluster import Cluster
+    from streamkeep.registry.options import RegistryOptions
+
+_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+
+
+@click.group(cls=NounGroup)
+def registry() -> None:
+    """Run the built-in schema registry."""
+
+
+@registry.command()
+@click.option(
+    "--listen",
+    metavar="HOST:PORT",
+    default="127.0.0.1:8081",
+    show_default=True,
+    help="The address to serve. Port 0 picks a free port.",
+)
+@click.option("--login", is_flag=True, help="Require the cluster's passwords or tokens, and apply its ACLs.")
+@click.option("--insecure", is_flag=True, help="Serve any address without --login, so that anyone may write.")
+@click.option("--https-certificate-file", type=_FILE, help="Serve HTTPS with this PEM certificate.")
+@click.option("--https-key-file", type=_FILE, help="The private key of that certificate.")
+@cluster_options
+@pass_invocation
+def run(invocation: Invocation, /, **flags: Any) -> None:
+    """Serve Confluent's schema registry API for Avro, Protobuf and JSON Schema.
+
+    Prints its URL when it is ready, and runs until Ctrl-C. The schemas are stored in the topic __schemas, so
+    any number of these processes can serve one cluster.
+
+    \b
+    streamctl registry run
+    streamctl registry run --listen 0.0.0.0:8081 --login \\
+        --https-certificate-file registry.pem --https-key-file registry.key
+    """
+    from streamctl.connection import ask
+    from streamkeep.registry import is_installed
+
+    if not is_installed():
+        raise CommandError("the registry needs an extra: pip install '/path/to/streamkeep[registry-server]'")
+    options = _options(invocation, **flags)
+
+    async def serve(cluster: Cluster) -> None:
+        import asyncio
+
+        from streamkeep.registry.server import serving
+
+        async with serving(cluster.client, options) as url:
+            if invocation.is_data:
+                emit(invocation, {"url": url})
+            else:
+                click.echo(url)
+            note("The schema registry is ready. Press Ctrl-C to stop it.")
+            await asyncio.Event().wait()
+
+    ask(invocation, serve)
+
+
+def _options(invocation: Invocation, *, listen: str, login: bool, **flags: Any) -> RegistryOptions:
+    from streamctl.contexts.security import security_of
+    from streamctl.contexts.target import find_target
+    from streamkeep.registry.options import DEFAULT_PORT, Login, RegistryOptions
+    from streamkeep.web.addresses import parse_listen
+
+    tls = security_of(invocation).tls
+    with usage_errors():
+        if login and tls is None:
+            raise ValueError("--login needs a cluster with TLS and authentication; give --ca-file or --tls")
+        way_in = Login(find_target(invocation).bootstrap, tls) if login and tls else None
+        return RegistryOptions(*parse_listen(listen, DEFAULT_PORT), login=way_in, **flags)

@@ -1,0 +1,276 @@
+"""Keeps a `State` in step with the topic `__schemas`, and writes changes to it.
+
+Any number of processes may write. Each fences the previous writer, catches up, decides, and commits one
+transaction, which fails if another process has fenced it in the meantime.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from copy import deepcopy
+from typing import TypeVar
+
+from google.protobuf.message import DecodeError
+
+from streamkeep.client import Client
+from streamkeep.compacted import Loader
+from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.producer.producer import Producer
+from streamkeep.registry import commands, ids, topic
+from streamkeep.registry.errors import Code, RequestError, StartError
+from streamkeep.registry.state import NEXT_ID_KEY, Changes, State
+from streamkeep.registry.topic import PARTITION, Standing
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import (
+    OffsetOutOfRangeError,
+    ProducerFencedError,
+    ReadOnlyTopicError,
+    StaleMirrorVersionError,
+    StreamkeepError,
+    TransactionAbortedError,
+    TransactionOutcomeUnknownError,
+)
+from streamkeep_common.retry import Backoff, RetryPolicy
+from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_proto.v1.schema_registry_pb2 import NextSchemaId
+
+_logger = get_logger(__name__)
+
+READ_TIMEOUT_S = 4.0
+WRITE_TIMEOUT_S = 20.0
+FOLLOW_INTERVAL_S = 2.0
+_TRANSACTION_TIMEOUT_MS = 10_000
+_RELOAD_AFTER_MS = 3_600_000
+"""A reader that has been away for longer starts again, since compaction may have dropped tombstones."""
+_BACKOFF = RetryPolicy(first_wait_ms=10, max_wait_ms=500)
+_UNCOMMITTED = (ProducerFencedError, TransactionAbortedError, ReadOnlyTopicError, StaleMirrorVersionError)
+
+T = TypeVar("T")
+Decide = Callable[[State, NextSchemaId], tuple[T, Changes]]
+"""Takes the state and the place of the next id, and returns a result and the records to write."""
+
+
+class _Replica:
+    """A state, and the reader that fills it from the beginning of the topic."""
+
+    def __init__(self, client: Client, standing: Standing) -> None:
+        self.state = State()
+        self.standing = standing
+        self.loader = Loader(client, self._apply)
+        self.end_offset = 0
+        self.read_ms = client.clock.now_ms()
+
+    def _apply(self, batch: ConsumedBatch) -> None:
+        for key, value in zip(batch.keys or (), batch.values, strict=False):
+            try:
+                self.state.apply((key or b"").decode(), value)
+            except (ValueError, DecodeError) as error:
+                _logger.warning("ignoring the key %.200r of %s: %s", key, SCHEMAS_TOPIC, error)
+
+
+class Store:
+    """One process's view of the registry. `state` is the last complete one, which may be out of date.
+
+    `read` and `write` raise RequestError with `Code.UNAVAILABLE` if the cluster does not answer in time.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self.state = State()
+        self.standing: Standing
+        self._client = client
+        self._replica: _Replica | None = None
+        self._producer: Producer[bytes, bytes] | None = None
+        self._reading = asyncio.Lock()
+        self._writing = asyncio.Lock()
+        self._reads_begun = self._last_read = 0
+
+    async def open(self) -> None:
+        """Create the topic if it is missing, and load it."""
+        await topic.ensure_topic(self._client)
+        self.standing = await topic.standing_of(self._client)
+        await self._catch_up()
+
+    async def close(self) -> None:
+        await self._drop_producer()
+        await self._drop_replica()
+
+    async def follow(self) -> None:
+        """Learn other processes' schemas, to serve them in an outage. Ends only by raising StartError."""
+        is_failing = False
+        while True:
+            await self._client.clock.sleep(FOLLOW_INTERVAL_S)
+            try:
+                await self.read()
+            except RequestError as error:
+                if isinstance(error.__cause__, StartError):
+                    raise error.__cause__ from None
+                if not is_failing:
+                    _logger.warning("serving only known schema ids: %s", error)
+                is_failing = True
+            else:
+                is_failing = False
+
+    async def read(self) -> State:
+        """Return a state that has every change which any process acknowledged before the call."""
+        async with _in_time(READ_TIMEOUT_S):
+            await self._catch_up()
+        if self._is_just_promoted():
+            await self.write(lambda _state, _cursor: (None, {}))
+        return self.state
+
+    async def write(self, decide: Decide[T], *, is_repeatable: bool = True) -> T:
+        """Commit what `decide` makes of the current state. It may be called several times.
+
+        After an attempt with an unknown outcome, a decision that is not repeatable could wrongly report that
+        its own change was someone else's, or make it twice, so the call fails instead.
+        """
+        backoff = Backoff(_BACKOFF, self._client.rng)
+        async with _in_time(WRITE_TIMEOUT_S, " The change may or may not have been made."), self._writing:
+            while True:
+                try:
+                    return await self._attempt(decide)
+                except TransactionOutcomeUnknownError:
+                    if not is_repeatable:
+                        raise
+                except StreamkeepError as error:
+                    if not error.retriable and not isinstance(error, _UNCOMMITTED):
+                        raise
+                await self._client.clock.sleep(backoff.next_wait_s())
+
+    async def _attempt(self, decide: Decide[T]) -> T:
+        await self._catch_up()
+        while True:
+            standing = self.standing
+            if self._is_just_promoted():
+                if self._producer is not None:
+                    await self._commit(await self._restoration(), standing)
+                    continue
+            else:
+                cursor = await self._cursor()
+                result, changes = decide(self.state, cursor)
+                if not changes:
+                    return result
+                self._check_writable()
+                if self._producer is not None:
+                    await self._commit(changes, standing)
+                    return result
+            await self._fence()
+
+    def _is_just_promoted(self) -> bool:
+        return self.standing.is_writable and self.standing.era.generation > self.state.next_id.generation
+
+    async def _restoration(self) -> Changes:
+        lost = await topic.lost_schemas(self._client)
+        changes = commands.restore(deepcopy(self.state), lost) if lost else {}
+        return changes | {NEXT_ID_KEY: await self._cursor()}
+
+    async def _cursor(self) -> NextSchemaId:
+        era = self.standing.era
+        if not self.state.next_id.cluster_id:
+            era = era._replace(may_replace_another=await topic.has_mirrored_topics(self._client))
+        return ids.cursor(self.state, era, self._client.rng)
+
+    def _check_writable(self) -> None:
+        if not self.standing.is_writable:
+            raise RequestError(
+                Code.NOT_PERMITTED,
+                f"The registry is in read-only mode, because the mirror link {self.standing.mirror.link} has "
+                f"made {SCHEMAS_TOPIC} read-only in this cluster. Use the registry of the other cluster.",
+            )
+
+    async def _fence(self) -> None:
+        """Become the only writer, and read everything that earlier writers have committed."""
+        self._producer = self._new_producer()
+        async with self._dropping_producer_on_failure():
+            await self._producer.start()
+            await self._catch_up(wait=True)
+
+    def _new_producer(self) -> Producer[bytes, bytes]:
+        return Producer(
+            self._client,
+            transactional_id=SCHEMAS_TOPIC,
+            transaction_timeout_ms=_TRANSACTION_TIMEOUT_MS,
+            delivery_timeout_ms=_TRANSACTION_TIMEOUT_MS,
+            linger_ms=0,
+        )
+
+    async def _commit(self, changes: Changes, decided_under: Standing) -> None:
+        assert self._producer is not None
+        keys = [key.encode() for key in changes]
+        values = [None if each is None else each.SerializeToString() for each in changes.values()]
+        async with self._dropping_producer_on_failure():
+            async with self._producer.transaction():
+                await (await self._producer.send_many(SCHEMAS_TOPIC, values, keys=keys, partition=0))
+                # A link fences no registry, so the topic may have been a mirror since the decision.
+                if await topic.standing_of(self._client) != decided_under:
+                    raise StaleMirrorVersionError(f"the mirror state of {SCHEMAS_TOPIC} has changed")
+            try:
+                # Reads stop at the last stable offset, so acknowledge only what they can see.
+                await self._catch_up(wait=True)
+            except StreamkeepError as error:
+                raise TransactionOutcomeUnknownError(f"cannot read the change back: {error}") from error
+
+    @asynccontextmanager
+    async def _dropping_producer_on_failure(self) -> AsyncIterator[None]:
+        try:
+            yield
+        except BaseException:
+            await self._drop_producer()
+            raise
+
+    async def _catch_up(self, *, wait: bool = False) -> None:
+        """Read the topic to its last stable offset, or with `wait` to its end. Callers share reads."""
+        begun = self._reads_begun
+        async with self._reading:
+            if self._last_read > begun and not wait:
+                return
+            self._reads_begun += 1
+            standing = await topic.standing_of(self._client)
+            if standing.topic_id != self.standing.topic_id:
+                raise StartError(f"the topic {SCHEMAS_TOPIC} was deleted and created again")
+            replica = await self._replica_for(standing)
+            try:
+                end_offset = (await replica.loader.catch_up(wait=wait))[PARTITION]
+                if end_offset < replica.end_offset:
+                    raise OffsetOutOfRangeError(f"{SCHEMAS_TOPIC} has lost records")
+            except StreamkeepError as error:
+                if not error.retriable:
+                    await self._drop_replica()
+                raise
+            replica.end_offset, replica.read_ms = end_offset, self._client.clock.now_ms()
+            self.state, self.standing, self._last_read = replica.state, standing, self._reads_begun
+
+    async def _replica_for(self, standing: Standing) -> _Replica:
+        if (old := self._replica) is not None:
+            is_recent = self._client.clock.now_ms() - old.read_ms < _RELOAD_AFTER_MS
+            if not (is_recent and standing.continues(old.standing)):
+                await self._drop_replica()
+        if self._replica is None:
+            self._replica = _Replica(self._client, standing)
+        if not self._replica.loader.partition_count:
+            await self._replica.loader.assign({PARTITION: None})
+        return self._replica
+
+    async def _drop_replica(self) -> None:
+        replica, self._replica = self._replica, None
+        if replica is not None:
+            await replica.loader.close()
+
+    async def _drop_producer(self) -> None:
+        producer, self._producer = self._producer, None
+        if producer is not None:
+            await producer.close(timeout_ms=0)
+
+
+@asynccontextmanager
+async def _in_time(timeout_s: float, consequence: str = "") -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(timeout_s):
+            yield
+    except (TimeoutError, StreamkeepError) as error:
+        reason = error.message if isinstance(error, StreamkeepError) else f"no answer in {timeout_s:g} s"
+        raise RequestError(
+            Code.UNAVAILABLE, f"The registry cannot use its cluster: {reason}.{consequence} Try again."
+        ) from error

@@ -1,0 +1,114 @@
+"""Creates and inspects the topic `__schemas`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from streamkeep.admin.admin import Admin
+from streamkeep.client import Client
+from streamkeep.compacted import load
+from streamkeep.coordinators import Target
+from streamkeep.mirror.diverged import diverged_topic
+from streamkeep.registry.errors import StartError
+from streamkeep.registry.ids import Era
+from streamkeep.topic_partition import TopicPartition
+from streamkeep_common import methods
+from streamkeep_common.client_log import get_logger
+from streamkeep_common.errors import NoQuorumError, TopicExistsError, UnknownTopicError, raise_if_error
+from streamkeep_common.topics import SCHEMAS_TOPIC
+from streamkeep_proto.v1.coordinator_pb2 import DescribeTopicsRequest, TopicInfo
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_WRITABLE, MirrorRecord
+from streamkeep_proto.v1.schema_registry_pb2 import StoredSchema
+
+_logger = get_logger(__name__)
+
+PARTITION = TopicPartition(SCHEMAS_TOPIC, 0)
+# Segments are small because every start reads the whole topic, and the active segment is never compacted.
+_SETTINGS = {"cleanup_policy": "compact", "segment_bytes": "4MiB", "unclean_leader_election": "off"}
+
+
+class Standing(NamedTuple):
+    """What the coordinators say about the topic."""
+
+    topic_id: bytes
+    mirror: MirrorRecord
+    era: Era
+
+    @property
+    def is_writable(self) -> bool:
+        return self.mirror.state == TOPIC_WRITABLE
+
+    def continues(self, earlier: Standing) -> bool:
+        """Return whether the topic still has every record that it had then."""
+        is_uncut = self.mirror.last_cut_version == earlier.mirror.last_cut_version
+        return is_uncut and self.era.cluster_epoch == earlier.era.cluster_epoch
+
+
+async def ensure_topic(client: Client) -> None:
+    """Create the topic if it is missing. Using an existing one needs no permission to create it."""
+    try:
+        await _describe(client, SCHEMAS_TOPIC)
+    except UnknownTopicError:
+        with suppress(TopicExistsError):
+            await Admin(client).create_topic(SCHEMAS_TOPIC, partitions=1, settings=_SETTINGS)
+
+
+async def standing_of(client: Client) -> Standing:
+    """Describe the topic. Raises StartError if it is gone, or could lose schemas."""
+    try:
+        topic = await _describe(client, SCHEMAS_TOPIC)
+    except UnknownTopicError:
+        raise StartError(
+            f"the topic {SCHEMAS_TOPIC} was deleted, or ACLs hide it from the registry",
+            advice="Check the registry's role. If the topic is gone, import the schemas with their ids.",
+        ) from None
+    policy = next(each.value for each in topic.settings if each.name == "cleanup_policy")
+    if (policy, len(topic.partitions)) != ("compact", 1):
+        raise StartError(
+            f"the topic {SCHEMAS_TOPIC} needs cleanup_policy=compact and 1 partition, but has "
+            f"cleanup_policy={policy} and {len(topic.partitions)}"
+        )
+    cluster = await Admin(client).describe_cluster()
+    if cluster.stale:
+        raise NoQuorumError("the coordinators have no quorum")
+    era = Era(cluster.cluster_id, cluster.cluster_epoch, topic.mirror.generation)
+    return Standing(topic.topic_id, topic.mirror, era)
+
+
+async def has_mirrored_topics(client: Client) -> bool:
+    return any(each.link for each in await Admin(client).list_topics())
+
+
+async def lost_schemas(client: Client) -> dict[int, StoredSchema]:
+    """Return the schemas that failovers and failbacks have cut from the topic, by id, oldest first."""
+    name = diverged_topic(SCHEMAS_TOPIC)
+    try:
+        await _describe(client, name)
+    except UnknownTopicError:
+        return {}
+    found = {}
+    for key, value in (await load(client, TopicPartition(name, 0), prefix=b"schema/")).items():
+        try:
+            found[int(key.removeprefix(b"schema/"))] = StoredSchema.FromString(value)
+        except (ValueError, DecodeError) as error:
+            _logger.warning("ignoring the key %r of %s: %s", key, name, error)
+    return found
+
+
+async def _describe(client: Client, name: str) -> TopicInfo:
+    """Describe a topic as it is now. Unlike `Admin`, never settle for the view of an isolated coordinator."""
+    answer = await client.coordinators.ask(
+        Target.ANY,
+        methods.DESCRIBE_TOPICS,
+        DescribeTopicsRequest(names=[name]),
+        timeout_s=client.request_timeout_s,
+        check=lambda answer: raise_if_error(answer.error),
+        is_fallback=lambda answer: answer.stale,
+    )
+    if answer.stale:
+        raise NoQuorumError("the coordinators have no quorum")
+    raise_if_error(answer.topics[0].error)
+    return answer.topics[0]
