@@ -188,7 +188,8 @@ def _validator(source: Any, found: dict[str, Any], draft: Any, resolver: Any) ->
     def accepts(value: Any) -> bool | None:
         try:
             return next(draft({}).descend(value, source, resolver=resolver), None) is None
-        except (re.error, OverflowError):
+        # jsonschema raises TypeError for `additionalItems` beside a boolean `items`.
+        except (re.error, OverflowError, TypeError):
             return None
 
     if "enum" not in found or found.keys() - {"enum", "type"} or "string" not in keywords.kinds_of(found):

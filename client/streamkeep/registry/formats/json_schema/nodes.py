@@ -22,7 +22,7 @@ class Node:
     path: str
     source: Any = True
     accepts: Callable[[Any], bool | None] = lambda _: True
-    """Validates a value. None means that a regular expression is beyond Python's."""
+    """Validates a value. None means that jsonschema cannot tell, as with a pattern that Python lacks."""
     kinds: frozenset[str] = frozenset(KINDS)
     values: dict[str, Any] = field(default_factory=dict)
     """The keywords that hold plain values. `const` appears as `enum`."""
