@@ -143,7 +143,9 @@ def _of_brokers(found: ClusterState) -> Iterator[Problem]:
 
 
 def _orphans_problem(names: Sequence[str]) -> str:
-    partitions = sorted({name.rsplit(".", 3)[0] for name in names})
+    partitions = sorted(
+        {name.rsplit(".", 3)[0] for name in names}, key=lambda each: (each.startswith("__"), each)
+    )
     listed = ", ".join(partitions[:ORPHANS_NAMED]) + (", ..." if len(partitions) > ORPHANS_NAMED else "")
     return (
         f"{counted(len(names), 'orphaned log')} may hold records that the cluster has lost in a recovery "
