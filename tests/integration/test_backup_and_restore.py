@@ -1,13 +1,18 @@
 """The runbook's procedures for a cold backup and restore, and for the loss of all coordinators."""
 
 import asyncio
+import os
 import shutil
 from subprocess import PIPE, STDOUT
 
+import pytest
 from click.testing import CliRunner
 
 from streamctl.main import cli
 from streamkeep import Admin, Consumer, Producer
+from streamkeep_broker.log.recovery.salvage import Salvage
+from streamkeep_broker.log.recovery.verify import read_segment
+from streamkeep_common.seams.real.disk import RealDisk
 from tests.support.cli.program import STREAMCTL
 from tests.support.processes.cluster import Cluster
 
@@ -126,6 +131,20 @@ async def test_a_partition_that_moved_after_the_coordinators_copy_is_reported_an
         code, printed = await ask(cluster, "cluster", "health", "-o", "json")
         assert code and "1 orphaned log may hold records" in printed and "(orders-0)" in printed
         [orphan] = cluster.data_dir(target).glob("orders-0.*.orphaned")
+        _, printed = await ask(cluster, "log", "restore", orphan, "orders", "--from-offset", 1, "--dry-run")
+        assert "Would append 2 records" in printed, printed
         code, printed = await ask(cluster, "log", "restore", orphan, "orders")
         assert code == 0 and "Appended 3 records to orders:0" in printed, printed
         assert await read(cluster) == written
+    check_incomplete_logs_are_not_passed_off_as_whole(orphan)
+
+
+def check_incomplete_logs_are_not_passed_off_as_whole(directory):
+    [segment] = directory.glob("*.log")
+    first_marker = list(read_segment(RealDisk(), segment))[1].position
+    os.truncate(segment, first_marker)
+    log = Salvage(RealDisk(), directory)
+    assert log.undecided == 1 and not list(log.committed())
+    os.truncate(segment, first_marker - 1)
+    with pytest.raises(ValueError, match="use another replica"):
+        Salvage(RealDisk(), directory)

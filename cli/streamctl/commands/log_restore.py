@@ -78,9 +78,13 @@ def restore(
     number = _number_of(directory) if partition is None else partition
     copy = _Copy(topic, number, from_offset, dry_run)
     log = ask(invocation, lambda cluster: _run(invocation, cluster, directory.absolute(), copy))
+    _show(invocation, log, copy)
+
+
+def _show(invocation: Invocation, log: Salvage, copy: _Copy) -> None:
     data = {
-        "topic": topic,
-        "partition": number,
+        "topic": copy.topic,
+        "partition": copy.partition,
         "records": copy.records,
         "start_offset": log.start_offset,
         "end_offset": log.end_offset,
@@ -93,9 +97,8 @@ def restore(
             f"Left out, because their transaction has no end here: {counted(log.undecided, 'record')}. "
             "`streamctl log dump --records` shows them."
         )
-    note(
-        f"{'Would append' if dry_run else 'Appended'} {counted(copy.records, 'record')} to {topic}:{number}."
-    )
+    verb = "Would append" if copy.is_dry else "Appended"
+    note(f"{verb} {counted(copy.records, 'record')} to {copy.topic}:{copy.partition}.")
 
 
 def _number_of(directory: Path) -> int:

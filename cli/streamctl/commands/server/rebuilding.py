@@ -94,12 +94,7 @@ def rebuild(
     _check_address(address)
     inventories = [each for source in sources for each in _of_source(source)]
     rebuilt = rebuilding.rebuild(inventories)
-    _show(invocation, rebuilt)
-    if orphaned := sum(each.orphaned for each in inventories):
-        note(
-            f"The rebuild leaves out {counted(orphaned, 'orphaned log')} from an earlier recovery. Copy "
-            "their records with `streamctl log restore` once the cluster runs."
-        )
+    _show(invocation, rebuilt, orphaned=sum(each.orphaned for each in inventories))
     if dry_run:
         note("Nothing was changed.")
         return
@@ -146,7 +141,7 @@ def _of_source(path: Path) -> list[Inventory]:
         raise CommandError(f"{path} is not from `streamctl broker inventory -o json`: {error}") from None
 
 
-def _show(invocation: Invocation, rebuilt: Rebuilt) -> None:
+def _show(invocation: Invocation, rebuilt: Rebuilt, *, orphaned: int) -> None:
     topics = [
         {
             "name": topic.name,
@@ -169,6 +164,11 @@ def _show(invocation: Invocation, rebuilt: Rebuilt) -> None:
             )
     for name, reason in rebuilt.renamed.items():
         note(f"One topic is now named {name}, because {reason}.")
+    if orphaned:
+        note(
+            f"The rebuild leaves out {counted(orphaned, 'orphaned log')} from an earlier recovery. Copy "
+            "their records with `streamctl log restore` once the cluster runs."
+        )
 
 
 def _write(rebuilt: Rebuilt, path: Path, coordinator_id: int, address: str) -> None:
