@@ -126,7 +126,15 @@ def install() -> None:
 
 def start_registry(trial: Trial, name: str) -> tuple[Process, str]:
     """Start a registry with an empty in-memory database. Return it and the URL of its Confluent API."""
-    port, management_port = reserve_port(), reserve_port()
+    management_port = reserve_port()
+    process, url = launch_registry(trial, name, management_port)
+    trial.wait_until(f"{name} is ready", lambda: responds(f"http://127.0.0.1:{management_port}/health/ready"))
+    return process, url
+
+
+def launch_registry(trial: Trial, name: str, management_port: int | None = None) -> tuple[Process, str]:
+    """Like `start_registry`, without waiting until the registry is ready."""
+    port, management_port = reserve_port(), management_port or reserve_port()
     settings = {
         "apicurio.storage.kind": "kafkasql",
         "apicurio.kafkasql.bootstrap.servers": trial.cluster.kafka_bootstrap,
@@ -142,7 +150,6 @@ def start_registry(trial: Trial, name: str) -> tuple[Process, str]:
     }
     options = [f"-D{key}={value}" for key, value in settings.items()]
     process = trial.start(name, [find_java(), *trial.jvm, *options, "-jar", DIRECTORY / "quarkus-run.jar"])
-    trial.wait_until(f"{name} is ready", lambda: responds(f"http://127.0.0.1:{management_port}/health/ready"))
     return process, f"http://127.0.0.1:{port}/apis/ccompat/v7"
 
 
