@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import argparse
 import filecmp
+import re
 import sys
 import tempfile
+import tomllib
 from importlib import resources
 from pathlib import Path
 
@@ -26,6 +28,21 @@ def generate(out: Path) -> None:
     with_service = [path for path in sources if "\nservice " in path.read_text()]
     run_protoc([f"--python_out={out}", f"--mypy_out=quiet:{out}"], sources)
     run_protoc([f"--grpc_python_out={out}", f"--mypy_grpc_out=quiet:{out}"], with_service)
+    name_the_floors(out)
+
+
+def name_the_floors(out: Path) -> None:
+    """Make the stubs accept the oldest runtimes that pyproject.toml allows, instead of the generator's own.
+
+    `make trial NAME=floors` checks that the generator of that time writes the same messages.
+    """
+    needs = " ".join(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
+    floors = dict(re.findall(r"(\w+)>=([\d.]+)", needs))
+    numbers = "".join(f"    {number},\n" for number in floors["protobuf"].split("."))
+    for path in out.rglob("*_pb2*.py"):
+        text = re.sub(r"(?<=# Protobuf Python Version: ).*", floors["protobuf"], path.read_text())
+        text = re.sub(r"(?<=Domain\.PUBLIC,\n)( +\d+,\n){3}", numbers, text)
+        path.write_text(re.sub(r"(?<=GRPC_GENERATED_VERSION = ')[\d.]+", floors["grpcio"], text))
 
 
 def run_protoc(outputs: list[str], sources: list[Path]) -> None:

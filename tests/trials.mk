@@ -1,6 +1,6 @@
 # Long-running trials: `make trial NAME=soak`, or just `make soak`.
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
-	streams-differential streams-foreign-keys newest-python \
+	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
 	mirror disaster growth
 
@@ -73,6 +73,9 @@ streams-foreign-keys: setup ## Flights joined to changing planes while a process
 
 newest-python: setup ## The tests of consumer loops on another Python; needs micromamba (VERSION, SEEDS)
 	tests/acceptance/newest_python.sh $(or $(VERSION),3.14) $(or $(SEEDS),20)
+
+floors: setup ## The SDK and streamctl with the oldest grpcio and protobuf that are allowed
+	tests/acceptance/floors.sh
 
 connect-verify: setup ## connect verify on a large table under a running writer (ROWS)
 	tests/connectors/servers.sh postgresql

@@ -40,3 +40,9 @@ def test_the_pytest_plugin_asks_for_no_newer_kind_of_hook() -> None:
     hooks = [each for name, each in vars(streamkeep_pytest.plugin).items() if name.startswith("pytest_")]
     assert hooks
     assert not any(each.pytest_impl.get("wrapper") for each in hooks)
+
+
+def test_the_extra_all_has_every_other_but_rocksdb() -> None:
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    named = {name for need in extras["all"] for name in need.partition("[")[2].rstrip("]").split(",")}
+    assert named == extras.keys() - {"all", "rocksdb"}

@@ -5,7 +5,7 @@ import warnings
 
 from streamkeep_proto.v1 import authorization_pb2 as streamkeep__proto_dot_v1_dot_authorization__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.76.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
