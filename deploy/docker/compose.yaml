@@ -1,6 +1,7 @@
-# Three coordinators and three brokers on one machine: docker compose --file deploy/docker/compose.yaml up --build --wait
-# Clients in other containers of this network begin at coordinator-1:7101, those on the machine at localhost:7111.
-# Kafka clients begin at broker-1:29092 and localhost:9092.
+# Three coordinators, three brokers and a schema registry on one machine, without any security:
+#   docker compose --file deploy/docker/compose.yaml up --build --wait
+# Clients in other containers of this network begin at coordinator-1:7101, those on the machine at localhost:7101.
+# Kafka clients begin at broker-1:29092 and localhost:9092. The registry is at registry:8081 and localhost:8081.
 name: streamkeep
 
 x-server: &server
@@ -14,7 +15,7 @@ x-coordinator: &coordinator
   <<: *server
   command: [coordinator, --initial-members, "1@coordinator-1:7101,2@coordinator-2:7101,3@coordinator-3:7101"]
   stop_grace_period: 30s
-  healthcheck: 
+  healthcheck:
     test: [CMD, streamctl, quorum, status, --bootstrap, "localhost:7101"]
     interval: 5s
     timeout: 10s
@@ -25,8 +26,25 @@ x-broker: &broker
   <<: *server
   command: [broker, --coordinators, "coordinator-1:7101,coordinator-2:7101,coordinator-3:7101"]
   stop_grace_period: 60s
+  # The same question as Kubernetes' readiness probe.
+  healthcheck:
+    test:
+    - CMD
+    - python
+    - -c
+    - |
+      import sys, grpc
+      from grpc_health.v1 import health_pb2, health_pb2_grpc
+      check = health_pb2_grpc.HealthStub(grpc.insecure_channel("127.0.0.1:7201")).Check
+      answer = check(health_pb2.HealthCheckRequest(service="ready"), timeout=5)
+      sys.exit(answer.status != answer.SERVING)
+    interval: 10s
+    timeout: 10s
+    start_period: 60s
+    start_interval: 1s
 
 x-kafka: &kafka
+  STREAMKEEP_BROKER_KAFKA_AUTO_CREATE_TOPICS: "on"
   STREAMKEEP_BROKER_LISTENERS_KAFKA_PROTOCOL: kafka
   STREAMKEEP_BROKER_LISTENERS_KAFKA_LISTEN: 0.0.0.0:29092
   STREAMKEEP_BROKER_LISTENERS_KAFKAHOST_PROTOCOL: kafka
@@ -39,7 +57,7 @@ services:
       STREAMKEEP_COORDINATOR_ADVERTISED: coordinator-1:7101
       STREAMKEEP_COORDINATOR_LISTENERS_HOST_LISTEN: 0.0.0.0:7111
       STREAMKEEP_COORDINATOR_LISTENERS_HOST_ADVERTISED: localhost:7111
-    ports: ["127.0.0.1:7111:7111"]
+    ports: ["127.0.0.1:7101:7111", "127.0.0.1:7111:7111"]
     volumes: [coordinator-1:/data]
   coordinator-2:
     <<: *coordinator
@@ -101,6 +119,21 @@ services:
       STREAMKEEP_BROKER_LISTENERS_KAFKAHOST_ADVERTISED: 127.0.0.1:9094
     ports: ["127.0.0.1:7231:7231", "127.0.0.1:7232:7232", "127.0.0.1:9094:9094"]
     volumes: [broker-3:/data]
+  registry:
+    <<: *server
+    command: [registry, run, --listen, "0.0.0.0:8081", --insecure, --bootstrap, "coordinator-1:7101,coordinator-2:7101,coordinator-3:7101"]
+    # It creates its topic at once, and that needs all brokers to get three replicas.
+    depends_on:
+      broker-1: {condition: service_healthy}
+      broker-2: {condition: service_healthy}
+      broker-3: {condition: service_healthy}
+    healthcheck:
+      test: [CMD, python, -c, "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8081/', timeout=5)"]
+      interval: 10s
+      timeout: 10s
+      start_period: 60s
+      start_interval: 1s
+    ports: ["127.0.0.1:8081:8081"]
 
 volumes:
   coordinator-1:

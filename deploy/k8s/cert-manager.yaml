@@ -84,3 +84,14 @@ spec:
   usages: [digital signature, client auth]
   privateKey: {algorithm: ECDSA}
   issuerRef: {name: streamkeep-ca}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: registry, namespace: streamkeep}
+spec:
+  commonName: registry
+  secretName: registry-tls
+  dnsNames: [streamkeep-registry, streamkeep-registry.streamkeep.svc]
+  usages: [digital signature, server auth, client auth]
+  privateKey: {algorithm: ECDSA}
+  issuerRef: {name: streamkeep-ca}

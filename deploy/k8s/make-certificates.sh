@@ -45,3 +45,5 @@ issue admin extendedKeyUsage=clientAuth
 issue connect extendedKeyUsage=clientAuth
 issue console extendedKeyUsage=clientAuth
 issue mirror extendedKeyUsage=clientAuth
+issue registry extendedKeyUsage=serverAuth,clientAuth \
+  "subjectAltName=DNS:streamkeep-registry,DNS:streamkeep-registry.$namespace.svc"

@@ -87,6 +87,23 @@ def test_the_console_asks_for_a_login_on_the_port_of_its_service():
     assert settings[container["envFrom"][0]["configMapRef"]["name"]]["CONSOLE_URL"].startswith("https://")
 
 
+@pytest.mark.parametrize(("overlay", "scheme"), [("registry", "HTTPS"), ("dev-registry", None)])
+def test_two_registries_ask_for_a_login_just_where_the_cluster_is_secured(overlay, scheme):
+    resources = rendered(overlay)
+    assert len({each["image"] for pod in pods(resources) for each in pod["containers"]}) == 1
+    (registry,) = of_kind(resources, "Deployment")
+    (service,) = [
+        each for each in of_kind(resources, "Service") if selects(each["spec"]["selector"], registry)
+    ]
+    container = server_container(registry)
+    assert registry["spec"]["replicas"] == 2
+    assert f"0.0.0.0:{service['spec']['ports'][0]['port']}" in container["args"]
+    assert {"--login", "--insecure"} & set(container["args"]) == {"--login" if scheme else "--insecure"}
+    assert ("/tls" in json.dumps(registry)) == bool(scheme)
+    for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+        assert container[probe]["httpGet"].get("scheme") == scheme
+
+
 def test_a_mirror_link_finds_its_file_and_takes_its_credentials_from_secrets():
     resources = rendered("mirror")
     assert len({each["image"] for pod in pods(resources) for each in pod["containers"]}) == 1
@@ -134,7 +151,11 @@ def test_services_lead_to_ports_that_are_open_and_clients_find_both_of_a_broker(
     resources: tuple[Resource, ...],
 ) -> None:
     workloads = of_kind(resources, "StatefulSet")
-    for service in (each for each in of_kind(resources, "Service") if each["metadata"]["name"] != "console"):
+    for service in (
+        each
+        for each in of_kind(resources, "Service")
+        if each["metadata"]["name"] not in ("console", "streamkeep-registry")
+    ):
         (workload,) = [each for each in workloads if selects(service["spec"]["selector"], workload=each)]
         targets = {port.get("targetPort", port["port"]) for port in service["spec"]["ports"]}
         assert targets <= opened_ports(workload)
@@ -197,7 +218,7 @@ def test_cert_manager_issues_the_secrets_that_production_mounts() -> None:
     certificates = of_kind(tuple(yaml.safe_load_all((K8S / "cert-manager.yaml").read_text())), "Certificate")
     volumes = [
         each
-        for pod in pods(rendered("connect") + rendered("console") + rendered("mirror"))
+        for pod in pods(rendered("connect") + rendered("console") + rendered("mirror") + rendered("registry"))
         for each in pod["volumes"]
     ]
     mounted = {each["secret"]["secretName"] for each in volumes if "secret" in each} - {
@@ -215,6 +236,9 @@ def test_no_name_of_the_example_namespace_is_left_in_what_moves_with_it() -> Non
 
 def test_the_compose_file_publishes_what_servers_open_for_the_machine() -> None:
     services = yaml.safe_load(COMPOSE.read_text())["services"]
+    assert all("healthcheck" in each for each in services.values())
+    assert services.pop("registry")["ports"] == ["127.0.0.1:8081:8081"]
+    services["coordinator-1"]["ports"].remove("127.0.0.1:7101:7111")  # where the README's programs connect
     for name, service in services.items():
         settings = service["environment"]
         check_names(settings)
