@@ -33,9 +33,9 @@ def streamkeep_cluster(
     """
     from streamkeep.testing import Cluster
 
-    fixtures = (getattr(item, "fixturenames", ()) for item in request.session.items)
-    needs_kafka = any("streamkeep_kafka_bootstrap" in names for names in fixtures)
-    options: dict[str, Any] = {"kafka": needs_kafka, **streamkeep_cluster_options}
+    used = {name for item in request.session.items for name in getattr(item, "fixturenames", ())}
+    needs = {"kafka": "streamkeep_kafka_bootstrap" in used, "registry": "streamkeep_registry_url" in used}
+    options: dict[str, Any] = {**needs, **streamkeep_cluster_options}
     with Cluster(**options) as cluster:
         request.session.stash[_CLUSTER] = cluster
         try:
@@ -50,6 +50,12 @@ def streamkeep_kafka_bootstrap(streamkeep_cluster: Cluster) -> str:
     listeners if any test uses this fixture.
     """
     return streamkeep_cluster.kafka_bootstrap
+
+
+@pytest.fixture(scope="session")
+def streamkeep_registry_url(streamkeep_cluster: Cluster) -> str:
+    """The URL of the session's schema registry, which is started if any test uses this fixture."""
+    return streamkeep_cluster.registry_url
 
 
 @pytest.fixture

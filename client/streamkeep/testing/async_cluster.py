@@ -37,6 +37,11 @@ class AsyncCluster:
         return self._controls.kafka_bootstrap
 
     @property
+    def registry_url(self) -> str:
+        """The URL of the schema registry; see `Cluster.registry_url`."""
+        return self._controls.registry_url
+
+    @property
     def tls(self) -> Tls | None:
         """The TLS options of the super user `admin`, or None unless the cluster is secured."""
         return self._controls.tls

@@ -16,7 +16,7 @@ from streamkeep.security import Tls
 from streamkeep.testing.async_cluster import WAIT_S, AsyncCluster
 from streamkeep.testing.background import THREAD_NAME, Background
 from streamkeep.testing.controls import Controls, Servers
-from streamkeep.testing.failures import require_servers
+from streamkeep.testing.failures import require_registry, require_servers
 from streamkeep.topic_partition import TopicPartition
 
 
@@ -33,6 +33,8 @@ class Cluster:
                           Implies `processes`.
     kafka                 Also serves Kafka's clients, on free ports of 127.0.0.1; see `kafka_bootstrap`.
                           They create topics on first use, as with Kafka's defaults.
+    registry              Also serves a schema registry, on a free port of 127.0.0.1; see `registry_url`.
+                          It needs the extra `registry-server`, and asks nobody to log in.
     coordinator_settings  Coordinator settings to override, as strings by name.
     broker_settings       Broker settings to override, as strings by name.
 
@@ -51,6 +53,7 @@ class Cluster:
         processes: bool = False,
         secure: bool = False,
         kafka: bool = False,
+        registry: bool = False,
         coordinator_settings: Mapping[str, str] | None = None,
         broker_settings: Mapping[str, str] | None = None,
     ) -> None:
@@ -62,7 +65,9 @@ class Cluster:
             )
         make_servers, make_loop = _kind(in_processes=processes or secure, secure=secure, kafka=kafka)
         servers = make_servers(coordinators, brokers, coordinator_settings or {}, broker_settings or {})
-        self._controls = Controls(servers)
+        if registry:
+            require_registry()
+        self._controls = Controls(servers, registry=registry)
         self._make_loop = make_loop
         self._was_started = False
 
@@ -149,6 +154,13 @@ class Cluster:
         ClusterError if the cluster was created without the `kafka` option.
         """
         return self._controls.kafka_bootstrap
+
+    @property
+    def registry_url(self) -> str:
+        """The URL of the schema registry, for this process or any other. Raises ClusterError if the cluster
+        was created without the `registry` option.
+        """
+        return self._controls.registry_url
 
     @property
     def tls(self) -> Tls | None:

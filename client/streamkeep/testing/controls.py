@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import Protocol
 
 from streamkeep.admin.admin import Admin
@@ -74,8 +74,11 @@ class Controls:
     and stops the `Servers`, and uses its own client for everything else.
     """
 
-    def __init__(self, servers: Servers) -> None:
+    def __init__(self, servers: Servers, *, registry: bool = False) -> None:
         self._servers = servers
+        self._has_registry = registry
+        self._registry_url = ""
+        self._exits = AsyncExitStack()
         self._client: Client | None = None
         self._topics = 0
         self._starting: asyncio.Task[None] | None = None
@@ -91,6 +94,12 @@ class Controls:
         return ",".join(self._servers.kafka_addresses)
 
     @property
+    def registry_url(self) -> str:
+        if not self._registry_url:
+            raise ClusterError("the cluster has no schema registry: start it with Cluster(registry=True)")
+        return self._registry_url
+
+    @property
     def tls(self) -> Tls | None:
         return self._servers.tls
 
@@ -103,17 +112,26 @@ class Controls:
         return not all(self._servers.brokers.values())
 
     async def start(self) -> None:
-        self._starting = asyncio.create_task(self._servers.start())
+        self._starting = asyncio.create_task(self._start())
         await self._starting
+
+    async def _start(self) -> None:
+        await self._servers.start()
         self._client = Client(self.bootstrap, tls=self.tls)
+        self._exits.push_async_callback(self._client.close)
+        if self._has_registry:
+            from streamkeep.registry.options import RegistryOptions
+            from streamkeep.registry.server import serving
+
+            registry = serving(self._client, RegistryOptions(port=0))
+            self._registry_url = await self._exits.enter_async_context(registry)
 
     async def stop(self) -> None:
         if self._starting is not None:  # a cancelled start may still be cleaning up
             await asyncio.wait([self._starting])
-        client, self._client = self._client, None
+        self._client = None
         try:
-            if client is not None:
-                await client.close()
+            await self._exits.aclose()
         finally:
             await self._servers.stop()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from streamkeep.registry import is_installed
 from streamkeep_local.requirements import missing_server_extra
 
 
@@ -13,6 +14,12 @@ class MissingExtraError(ImportError):
     """Raised when the `server` extra, which a test cluster needs, is not installed. The message says what to
     install.
     """
+
+
+def require_registry() -> None:
+    """Raise MissingExtraError unless the `registry-server` extra is installed."""
+    if not is_installed():
+        raise MissingExtraError("a test cluster with a schema registry needs the extra 'registry-server'")
 
 
 def require_servers() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
+import urllib.request
 import warnings
 from collections import Counter
 from functools import partial
@@ -378,3 +379,14 @@ async def test_a_staged_rebalance_waits_until_the_members_have_partitions(cluste
             await cluster.aio.rebalance("early", timeout_s=0.2)
         await cluster.aio.create_topic("comes-later", partitions=2)
         assert len(await cluster.aio.rebalance("early")) == 1
+
+
+def test_a_cluster_has_a_schema_registry_only_on_request_and_ends_it():
+    with Cluster() as cluster, pytest.raises(ClusterError, match="registry=True"):
+        _ = cluster.registry_url
+    with Cluster(registry=True) as cluster:
+        url = f"{cluster.aio.registry_url}/subjects"
+        with urllib.request.urlopen(url) as response:
+            assert response.read() == b"[]"
+    with pytest.raises(OSError, match="refused"):
+        urllib.request.urlopen(url)
