@@ -62,6 +62,11 @@ _NO_LISTENER = {"Connection refused": "connection refused", "Domain name not fou
 _SILENT = "before receiving SETTINGS"
 _NOT_GRPC = "Failed parsing HTTP/2"
 """The text in gRPC's error for a peer that accepts the connection but does not speak gRPC."""
+_CLOSED = ("Socket closed", "Connection reset by peer")
+"""The texts in gRPC's error for a peer that hangs up, as a Kafka listener does on seeing HTTP/2."""
+_WRONG_PORT = (
+    "If that is the port for Kafka's clients, give a coordinator's address instead, such as localhost:7101"
+)
 _ELSEWHERE = (RemovedError, ClusterMismatchError, NotACoordinatorError)
 """Errors that concern only the process that was asked, so another coordinator may still succeed. An
 insufficient feature level is not among them, because it applies to the whole cluster.
@@ -215,6 +220,10 @@ class Coordinators:
             chosen = next((error for error in of_kind if _SILENT not in error.message), None)
             if isinstance(chosen, NotActiveError):
                 return NoQuorumError(f"none of the coordinators at {tried} is active")
+            if chosen is not None and not self.cluster_id and any(each in chosen.message for each in _CLOSED):
+                return type(chosen)(
+                    f"no coordinator at {tried} could answer: {chosen.message}. {_WRONG_PORT}"
+                )
             if chosen is not None and not isinstance(chosen, TimedOutError):
                 return type(chosen)(f"no coordinator at {tried} could answer: {_short_reason(chosen)}")
         return TimedOutError(f"no coordinator at {tried} answered in time")

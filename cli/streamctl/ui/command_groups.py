@@ -17,6 +17,7 @@ import click
 
 from streamctl.errors import CommandError, ExitCode, as_command_error, did_you_mean, is_write_error
 from streamctl.invocation import Invocation
+from streamctl.ui import rpk
 from streamctl.ui.stdio import close_stdout_quietly
 
 if TYPE_CHECKING:
@@ -52,6 +53,8 @@ class NounGroup(click.Group):
         if not name.startswith("-") and self.get_command(ctx, name) is None:
             known = self.list_commands(ctx)
             offer = did_you_mean(name, known) or f"; `{ctx.command_path}` has {', '.join(known)}"
+            if ours := rpk.COMMANDS.get(f"{_words(ctx)} {name}".strip()):
+                offer = f"; did you mean `streamctl {ours}`?"
             ctx.fail(f"there is no command '{name}'{offer}")
         return super().resolve_command(ctx, args)
 
@@ -147,6 +150,10 @@ def _exit_codes(is_debug: Callable[[], bool]) -> Iterator[None]:
         yield
     except click.NoSuchOption as error:
         raise _unknown_option(error) from None
+    except click.UsageError as error:
+        if "extra argument" in error.message and (advice := rpk.EXTRA_ARGUMENTS.get(_words(error.ctx))):
+            raise click.UsageError(f"{error.message}; {advice}", error.ctx) from None
+        raise
     except click.Abort as error:
         if isinstance(error.__context__, KeyboardInterrupt):  # Ctrl-C at a prompt is not a "no"
             raise click.exceptions.Exit(ExitCode.INTERRUPTED) from None
@@ -172,6 +179,15 @@ def _exit_codes(is_debug: Callable[[], bool]) -> Iterator[None]:
 def _unknown_option(error: click.NoSuchOption) -> click.UsageError:
     """Return a usage error that suggests only the closest option, whereas click lists all similar ones."""
     name = error.option_name
-    return click.UsageError(
-        f"there is no option '{name}'{did_you_mean(name, error.possibilities or ())}", error.ctx
+    offer = did_you_mean(name, error.possibilities or ())
+    ours = (rpk.OPTIONS | rpk.OPTIONS_OF_COMMANDS.get(_words(error.ctx), {})).get(name)
+    if error.ctx is not None and any(ours in each.opts for each in error.ctx.command.params):
+        offer = f"; did you mean '{ours}'?"
+    return click.UsageError(f"there is no option '{name}'{offer}", error.ctx)
+
+
+def _words(context: click.Context | None) -> str:
+    """Return the command that is being parsed, such as `topic create`."""
+    return (
+        "" if context is None else context.command_path.removeprefix(context.find_root().command_path).strip()
     )
