@@ -322,6 +322,7 @@ _MIRROR_SHAPES: Mapping[str, Shape] = {
 
 SHAPES: Mapping[str, Shape] = {
     "topic create": _TOPIC_OUTCOME,
+    "topic apply": [{"name": "text", "action": "text", "changes": ["text"]}],
     "topic add-partitions": _TOPIC_OUTCOME,
     "topic delete": [_TOPIC_OUTCOME],
     "topic list": [{"name": "text", "id": "text", "partitions": "number", "replication_factor": "number"}],

@@ -13,7 +13,7 @@ from enum import Enum
 from itertools import pairwise
 from typing import Any
 
-from streamkeep_local.plan import KAFKA_LISTEN
+from streamkeep_local.plan import KAFKA_ADVERTISED, KAFKA_LISTEN, OUTSIDE_ADVERTISED
 
 CLUSTER_FILE = "dev.json"
 _LAYOUT = 2
@@ -57,7 +57,16 @@ class ProcessRecord:
     @property
     def kafka_address(self) -> str | None:
         """The address of the process's Kafka listener, if it has one."""
-        return dict(pairwise(self.arguments)).get(f"--{KAFKA_LISTEN}")
+        return self.flag(KAFKA_ADVERTISED) or self.flag(KAFKA_LISTEN)
+
+    @property
+    def outside_address(self) -> str | None:
+        """The address for SDK clients that cannot use loopback, if the process has one."""
+        return self.flag(OUTSIDE_ADVERTISED)
+
+    def flag(self, name: str) -> str | None:
+        """Return the value of a command-line option of the process, by its name without leading dashes."""
+        return dict(pairwise(self.arguments)).get(f"--{name}")
 
     def stopped(self) -> ProcessRecord:
         """Return a copy of this record that marks the process as not running."""

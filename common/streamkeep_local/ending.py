@@ -8,21 +8,21 @@ from collections.abc import Iterable
 
 from streamkeep_local import processes
 from streamkeep_local.cluster_file import ProcessRecord
-from streamkeep_local.plan import BROKER, COORDINATOR
+from streamkeep_local.plan import BROKER, COORDINATOR, REGISTRY
 
 STOP_GRACE_S = 5.0
 KILL_WAIT_S = 5.0
 
 
 async def stop_processes(records: Iterable[ProcessRecord]) -> list[ProcessRecord]:
-    """Stop the processes and wait for them to exit. Brokers are stopped first, because they notify the
-    coordinators as they shut down.
+    """Stop the processes and wait for them to exit. Brokers are stopped before the coordinators, which they
+    notify as they shut down.
 
     Processes that have not exited STOP_GRACE_S after SIGTERM are killed and returned.
     """
     records = [record for record in records if record.pid]
     killed: list[ProcessRecord] = []
-    for role in (BROKER, COORDINATOR):
+    for role in (REGISTRY, BROKER, COORDINATOR):
         group = [record for record in records if record.role == role]
         outcomes = await asyncio.gather(*map(_end, group))
         killed += [record for record, was_killed in zip(group, outcomes, strict=True) if was_killed]

@@ -11,6 +11,9 @@ from pathlib import Path
 COORDINATOR = "coordinator"
 BROKER = "broker"
 ROLES = (COORDINATOR, BROKER)
+REGISTRY = "registry"
+"""The role of the schema registry's process, which is a client of the servers."""
+LOOPBACK = "127.0.0.1"
 COORDINATOR_PORT = 7101
 BROKER_PORT = 7201
 # The offset of the brokers' ports from the coordinators' ports.
@@ -21,8 +24,25 @@ DEFAULT_BROKERS = 3
 MAX_BROKERS = 99
 KAFKA_PORT = 9092
 KAFKA_LISTEN = "listeners.kafka.listen"
+KAFKA_ADVERTISED = "listeners.kafka.advertised"
 KAFKA_SETTINGS = {"listeners.kafka.protocol": "kafka", "kafka_auto_create_topics": "on"}
 """The settings of a local broker that serves Kafka clients, besides the address in KAFKA_LISTEN."""
+OUTSIDE_ADVERTISED = "listeners.outside.advertised"
+OUTSIDE_PORT_STEP = 10
+MAX_OUTSIDE_BROKERS = OUTSIDE_PORT_STEP
+"""More brokers would run into the ports for outside clients."""
+
+
+@dataclass(frozen=True, slots=True)
+class Hosts:
+    """The host on which a cluster listens for clients, and the one that it tells them to connect to.
+
+    The servers always reach each other on loopback, so `advertised` need not be reachable from here, and both
+    hosts may change between starts. IPv6 addresses are in brackets.
+    """
+
+    listen: str = LOOPBACK
+    advertised: str = LOOPBACK
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +60,10 @@ class ServerPlan:
     """Additional settings. If a name occurs twice, the later value applies."""
     kafka_port: int | None = None
     """The port of a broker's Kafka listener: None if it has none, and 0 if no port is assigned yet."""
+    hosts: Hosts = Hosts()
+    outside_port: int | None = None
+    """Like `kafka_port`, for the listener that serves the SDK on `hosts` unless those are loopback."""
+    outside_record_port: int = 0
 
     @property
     def name(self) -> str:
@@ -63,11 +87,22 @@ class ServerPlan:
         else:
             addresses = ",".join(coordinator.address for coordinator in coordinators)
             own = ["--data-dirs", str(self.data_dir), "--coordinators", addresses]
-        settings = self.settings
-        if self.kafka_port is not None:
-            settings = ((KAFKA_LISTEN, f"127.0.0.1:{self.kafka_port}"), *KAFKA_SETTINGS.items(), *settings)
+        settings = (*self._listeners().items(), *self.settings)
         flags = [word for name, text in settings for word in (f"--{name.replace('_', '-')}", text)]
         return ["-m", f"streamkeep_{self.role}", *common, *own, *flags]
+
+    def _listeners(self) -> dict[str, str]:
+        settings = {}
+        if self.kafka_port is not None:
+            settings = {KAFKA_LISTEN: f"{self.hosts.listen}:{self.kafka_port}", **KAFKA_SETTINGS}
+            if self.hosts.advertised != self.hosts.listen:
+                settings[KAFKA_ADVERTISED] = f"{self.hosts.advertised}:{self.kafka_port}"
+        if self.outside_port is not None:
+            settings["listeners.outside.listen"] = f"{self.hosts.listen}:{self.outside_port}"
+            settings[OUTSIDE_ADVERTISED] = f"{self.hosts.advertised}:{self.outside_port}"
+        if self.outside_record_port:
+            settings["listeners.outside.record_port"] = str(self.outside_record_port)
+        return settings
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +139,28 @@ class ClusterPlan:
         is 0.
         """
         return self.with_kafka_ports([first_port and first_port + n for n in range(len(self.brokers))])
+
+    def with_hosts(self, hosts: Hosts) -> ClusterPlan:
+        """Return a copy that also serves clients on other hosts than loopback.
+
+        If the ports follow a base such as 7101, these clients use 7111, 7112, ... for the coordinators, and
+        7211 and 7212, 7221 and 7222, ... for the brokers. Otherwise their ports are not assigned yet.
+        """
+        if hosts == Hosts():
+            return self
+        assert len(self.brokers) <= MAX_OUTSIDE_BROKERS
+        base = first_port(self.ports) if self.coordinators[0].port else 0
+
+        def coordinator(server: ServerPlan) -> ServerPlan:
+            return replace(server, hosts=hosts, outside_port=base and server.port + OUTSIDE_PORT_STEP)
+
+        def broker(server: ServerPlan) -> ServerPlan:
+            port = base and base + BROKER_PORT_STEP + server.id * OUTSIDE_PORT_STEP
+            return replace(server, hosts=hosts, outside_port=port, outside_record_port=port and port + 1)
+
+        return replace(
+            self, coordinators=[*map(coordinator, self.coordinators)], brokers=[*map(broker, self.brokers)]
+        )
 
     def with_settings(self, by_role: Mapping[str, Mapping[str, str]]) -> ClusterPlan:
         """Return a copy of the plan in which each server also has the settings given for its role."""

@@ -9,8 +9,9 @@ from __future__ import annotations
 import errno
 import random
 import socket
+from dataclasses import replace
 
-from streamkeep_local.plan import ClusterPlan, ServerPlan
+from streamkeep_local.plan import LOOPBACK, ClusterPlan, ServerPlan
 from streamkeep_local.system import outgoing_ports
 
 PORT_ATTEMPTS = 3
@@ -40,6 +41,11 @@ def settled(plan: ClusterPlan, rng: random.Random) -> ClusterPlan:
     """
     taken = set(plan.ports.values())
     plan = plan.with_ports({server.name: draw(taken, rng) for server in plan.servers if not server.port})
+
+    def opened(server: ServerPlan) -> ServerPlan:
+        return replace(server, outside_port=draw(taken, rng)) if server.outside_port == 0 else server
+
+    plan = replace(plan, coordinators=[*map(opened, plan.coordinators)], brokers=[*map(opened, plan.brokers)])
     return plan.with_kafka_ports([draw(taken, rng) if port == 0 else port for port in plan.kafka_ports])
 
 
@@ -50,7 +56,8 @@ def without_taken_kafka_ports(plan: ClusterPlan) -> ClusterPlan:
     dropped instead, because clients bootstrap from that port.
     """
     native = {server.port for server in plan.servers}
-    in_use = {port for port in plan.kafka_ports if port and (port in native or is_port_taken(port))}
+    host = plan.brokers[0].hosts.listen
+    in_use = {port for port in plan.kafka_ports if port and (port in native or is_port_taken(port, host))}
     if plan.kafka_ports[0] in in_use:
         return plan.with_kafka_ports([None] * len(plan.brokers))
     return plan.with_kafka_ports([0 if port in in_use else port for port in plan.kafka_ports])
@@ -74,16 +81,16 @@ def is_taken(server: ServerPlan) -> bool:
     return _is_bound(server.address.rpartition(":")[0], server.port)
 
 
-def is_port_taken(port: int) -> bool:
-    """Return whether another program is listening on this port of the loopback address."""
-    return _is_bound("127.0.0.1", port)
+def is_port_taken(port: int, host: str = LOOPBACK) -> bool:
+    """Return whether another program is listening on this port. Raises OSError if `host` is not here."""
+    return _is_bound(host, port)
 
 
 def _is_bound(host: str, port: int) -> bool:
-    with socket.socket() as probe:
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            probe.bind((host, port))
+            probe.bind((host.strip("[]"), port))
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
                 raise OSError(error.errno, error.strerror, f"{host}:{port}") from error

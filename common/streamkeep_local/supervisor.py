@@ -108,7 +108,7 @@ class Supervisor:
             raise failures.exceptions[0] from None
 
     def _launch(self, server: ServerPlan) -> Launched:
-        launched = launch(
+        return self._launch_record(
             ProcessRecord(
                 role=server.role,
                 id=server.id,
@@ -121,9 +121,30 @@ class Supervisor:
                 arguments=server.arguments(self._plan.coordinators),
             )
         )
-        self._records[server.name] = launched.record
+
+    def _launch_record(self, record: ProcessRecord) -> Launched:
+        launched = launch(record)
+        self._records[record.name] = launched.record
         self._store.write(self.records)
         return launched
+
+    async def add(self, record: ProcessRecord) -> None:
+        """Start one more process in the running cluster, and wait until it is ready.
+
+        Raises LocalClusterError if it fails, and then the cluster runs on without it.
+        """
+        launched = self._launch_record(record)
+        try:
+            try:
+                async with asyncio.timeout(START_TIMEOUT_S):
+                    await readiness(launched)
+            except TimeoutError:
+                reason = f"{record.name} was not ready within {START_TIMEOUT_S:.0f} s{LOG} is {record.log}"
+                raise StartTimeoutError(reason) from None
+        except LocalClusterError:
+            await stop_processes([self._records.pop(record.name)])
+            self._store.write(self.records)
+            raise
 
     async def watch(self, report: Report) -> None:
         """Call `report` for each process that exits, with its exit status if known. Return when all have

@@ -58,7 +58,9 @@ def test_a_short_guide_prints_the_output_that_it_shows(typist: Typist, guide: st
 
 def test_the_installation_guide_lists_every_extra() -> None:
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    listed = re.findall(r"^\| `(\w+)` \|", (ROOT / "docs/guides/installation.md").read_text(), re.MULTILINE)
+    listed = re.findall(
+        r"^\| `([\w-]+)` \|", (ROOT / "docs/guides/installation.md").read_text(), re.MULTILINE
+    )
     assert sorted(listed) == sorted(extras)
 
 

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 
-from tests.kubernetes import changes, orderly, replicas, used
+from tests.kubernetes import changes, container, orderly, replicas, used
 from tests.kubernetes.client import Client, Step
 from tests.kubernetes.cluster import FOLDER, Cluster, KubectlError, OwnKubernetes, UsersKubernetes, say
 from tests.kubernetes.connect import connect
@@ -40,7 +40,7 @@ UNDER_LOAD = {
 }
 SIDE_BY_SIDE = {"replicas": replicas.keep_servers, "connect": connect, "uid": random_uid}
 AFTERWARDS = {"misuse": misuse, "quorum": changes.grow_the_quorum}
-NAMES = [*UNDER_LOAD, *SIDE_BY_SIDE, *AFTERWARDS]
+NAMES = [*UNDER_LOAD, *SIDE_BY_SIDE, *AFTERWARDS, "container"]
 CHOSEN = set(
     NAMES if ASKED == "all" else (ASKED or "outside,drain,kill,delete,replicas,connect,uid").split(",")
 )
@@ -53,6 +53,10 @@ def main() -> int:
     if not CHOSEN.issubset(NAMES):
         say(f"TRIALS is `all`, or some of these with commas: {', '.join(NAMES)}")
         return 2
+    if "container" in CHOSEN and not (ASKED == "all" and os.environ.get("KUBECONFIG")):
+        _one_container()
+        if len(CHOSEN) == 1:
+            return 0
     with _cluster() as cluster:
         if cluster is None:
             return 2
@@ -62,6 +66,17 @@ def main() -> int:
             say(f"FAILED: {error}")
             _show_trouble(cluster)
             return 1
+
+
+def _one_container() -> None:
+    """The image runs `dev` for clients outside its network namespace. This needs no Kubernetes."""
+    OwnKubernetes().install()
+    builder = Builder(FOLDER / "images")
+    say("building the image")
+    builder.build(TAG)
+    with builder.command(TAG, "dev") as command:
+        container.check(command)
+    say("one container served Kafka's clients, the SDK, the registry and the console")
 
 
 @contextmanager

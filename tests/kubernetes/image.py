@@ -8,6 +8,8 @@ import json
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
@@ -25,6 +27,7 @@ class Builder:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
+        self._storage = ("--root", str(folder / "storage"), "--runroot", str(folder / "run"))
         folder.mkdir(parents=True, exist_ok=True)
 
     def build(self, tag: str) -> Path:
@@ -56,6 +59,16 @@ class Builder:
             *("--tag", f"{IMAGE}:{tag}", str(self._folder / "empty")),
         )
         return self._archive(tag)
+
+    @contextmanager
+    def command(self, tag: str, *arguments: str) -> Iterator[list[str]]:
+        """The command line that runs the image with these arguments, in the caller's network namespace."""
+        name = self._buildah("from", "--pull=never", f"{IMAGE}:{tag}").strip()
+        run = ("run", "--isolation", "chroot", "--network", "host", name, "--", "/usr/local/bin/streamkeep")
+        try:
+            yield ["buildah", *self._storage, *run, *arguments]
+        finally:
+            self._buildah("rm", name)
 
     def size_mib(self, tag: str) -> tuple[int, int]:
         """Of the image, and of the part that is not its base."""
@@ -93,9 +106,8 @@ class Builder:
 
     def _buildah(self, *arguments: str) -> str:
         (self._folder / "empty").mkdir(exist_ok=True)
-        storage = ("--root", str(self._folder / "storage"), "--runroot", str(self._folder / "run"))
         done = subprocess.run(
-            ["buildah", *storage, *arguments],
+            ["buildah", *self._storage, *arguments],
             capture_output=True,
             text=True,
             env={**os.environ, "BUILDAH_ISOLATION": "chroot"},

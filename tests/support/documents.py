@@ -99,7 +99,9 @@ class Typist:
         if re.search(r" dev .*--detach$", line):
             processes = json.loads(self.run(["bash", "-c", f"{line} {self._ports} -o json"]))
             self.bootstrap = processes[0]["address"]
-            self.kafka_bootstrap = processes[-1]["kafka_address"] or ""
+            self.kafka_bootstrap = [each for each in processes if each["role"] == "broker"][-1][
+                "kafka_address"
+            ] or ""
             return ""
         return self.run(["bash", "-o", "pipefail", "-c", line])
 

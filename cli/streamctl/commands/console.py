@@ -107,19 +107,19 @@ def require_console() -> None:
 
 
 @asynccontextmanager
-async def local_console(name: str, bootstrap: str, security: ClientSecurity) -> AsyncIterator[None]:
+async def local_console(
+    name: str, bootstrap: str, security: ClientSecurity, **options: Any
+) -> AsyncIterator[None]:
     """Serve the web console for a cluster on this machine while the block runs, and open it in a browser."""
     from streamctl.cluster import Cluster
     from streamctl.console.options import ConsoleOptions
     from streamkeep import Admin, Client
 
-    options, timeout_ms = (
-        ConsoleOptions(name, bootstrap, security, sql=_has_sql()),
-        round(REQUEST_TIMEOUT_S * 1_000),
-    )
+    chosen = ConsoleOptions(name, bootstrap, security, sql=_has_sql(), **options)
+    timeout_ms = round(REQUEST_TIMEOUT_S * 1_000)
     async with Client(bootstrap, request_timeout_ms=timeout_ms, tls=security.tls) as client:
         cluster = Cluster(client, Admin(client, request_timeout_ms=timeout_ms), note)
-        async with _announced(cluster, options, opens_browser=True) as url:
+        async with _announced(cluster, chosen, opens_browser=True) as url:
             note(f"The console is at {url}")
             yield
 
@@ -176,6 +176,6 @@ def _open_browser(url: str) -> None:
     import threading
     import webbrowser
 
-    has_display = sys.platform == "darwin" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
+    has_display = sys.platform != "linux" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
     if has_display and sys.stderr.isatty():
         threading.Thread(target=webbrowser.open, args=[url], daemon=True).start()

@@ -40,6 +40,9 @@ class ConsoleOptions:
     https_key_file: Path | None = None
     registry: Mapping[str, str] = field(default_factory=dict)
     """The options of the schema registry through which records are decoded, if there is one."""
+    bind: str | None = None
+    """A wildcard address to listen on instead of `host`, for a development cluster that is itself open on it.
+    Browsers still need the link, and must reach the console at `host`, as through a published port."""
 
     def __post_init__(self) -> None:
         public = urlsplit(origin_of(self.public_url)) if self.public_url else None

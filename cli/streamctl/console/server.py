@@ -101,9 +101,9 @@ def _server(app: ASGIApp, options: ConsoleOptions) -> uvicorn.Server:
 def _listen(options: ConsoleOptions) -> socket.socket:
     port = DEFAULT_PORT if options.port is None else options.port
     try:
-        return listen(options.host, port)
+        return listen(options.bind or options.host, port)
     except OSError as error:
         if error.errno != errno.EADDRINUSE or options.port is not None or options.public_url:
             reason = error.strerror.partition(" (")[0] if error.strerror else error
             raise CommandError(f"cannot listen on {options.host}:{port}: {reason}; see --listen") from None
-        return listen(options.host, 0)
+        return listen(options.bind or options.host, 0)

@@ -8,7 +8,7 @@ from pathlib import Path
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation
 from streamkeep_local.cluster_file import EXITED_STATES
-from streamkeep_local.plan import COORDINATOR
+from streamkeep_local.plan import COORDINATOR, REGISTRY
 from streamkeep_local.processes import state_of
 from streamkeep_local.store import ClusterStore, default_data_dir, known_data_dirs
 
@@ -37,6 +37,12 @@ def only_running_store() -> ClusterStore | None:
 
 def bootstrap_of(store: ClusterStore) -> str:
     return ",".join(record.address for record in store.read() if record.role == COORDINATOR)
+
+
+def registry_of(store: ClusterStore) -> dict[str, str]:
+    """Return a context's options for the cluster's schema registry, or none if it has none."""
+    addresses = [record.address for record in store.read() if record.role == REGISTRY]
+    return {"schema_registry": f"http://{addresses[0]}"} if addresses else {}
 
 
 def running_store(invocation: Invocation, stores: Sequence[ClusterStore]) -> ClusterStore | None:

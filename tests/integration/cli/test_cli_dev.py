@@ -163,3 +163,26 @@ def test_the_demo_interrupted_leaves_nothing(bare: Streamctl) -> None:
     demo.communicate(timeout=TIMEOUT_S)
     assert demo.returncode == 130
     assert list(bare.home.iterdir()) == [] and servers_under(bare.home) == []
+
+
+def test_a_cluster_on_another_address_has_its_topics_and_a_registry_that_commands_find(
+    bare: Streamctl,
+) -> None:
+    (topics := bare.home / "topics.toml").write_text("[topics.orders]\npartitions = 2")
+    options = ("--listen", "127.0.0.2", "--kafka-port", "0", "--registry-port", "0", "--topics", str(topics))
+    started = bare.process(*START, *options, "--detach")
+    _, broker, registry = started.json
+    assert "Created topic 'orders'" in started.err and f"http://{registry['address']}." in started.err
+    assert bare("context", "show", "-o", "json").json["schema_registry"] == f"http://{registry['address']}"
+    metadata = AdminClient({"bootstrap.servers": broker["kafka_address"]}).list_topics(timeout=TIMEOUT_S)
+    assert (metadata.brokers[1].host, len(metadata.topics["orders"].partitions)) == ("127.0.0.2", 2)
+    refused = bare("topic", "list", "-b", broker["kafka_address"], "--timeout", "1", expect=4).err
+    assert "the port for Kafka's clients" in " ".join(refused.split())
+    bare("dev", "stop")
+    assert not is_running(registry["pid"])
+
+
+def test_a_topics_file_that_the_cluster_refuses_leaves_nothing_running(bare: Streamctl) -> None:
+    (topics := bare.home / "topics.toml").write_text("[topics.orders]\nreplication_factor = 3")
+    assert "topic 'orders'" in bare.process(*START, "--topics", str(topics), "--detach", expect=1).err
+    assert servers_under(bare.home) == []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import json
+import os
 import select
 import signal
 import socket
@@ -110,6 +111,7 @@ ASKING = {
     "registry run": "--listen 127.0.0.1:0",
     "topic add-partitions": "t 9",
     "topic alter": "t --set retention_ms=1",
+    "topic apply": os.devnull,
     "topic create": "t",
     "topic delete": "t --yes",
     "topic describe": "t",

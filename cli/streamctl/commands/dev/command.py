@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from streamctl.invocation import Folder, Invocation, local_options, pass_invocation
 from streamctl.ui.command_groups import NounGroup
-from streamkeep_local.plan import DEFAULT_BROKERS, MAX_BROKERS, MAX_COORDINATORS, ROLES
+from streamkeep_local.plan import DEFAULT_BROKERS, MAX_BROKERS, MAX_COORDINATORS, REGISTRY, ROLES, ClusterPlan
+
+if TYPE_CHECKING:
+    from streamkeep_local.store import ClusterStore
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-_data_dir = click.option(
-    "--data-dir",
-    type=Folder(),
-    help="Directory for data, logs and dev.json.  [default: ~/.local/share/streamkeep/dev]",
-)
 
 _data_dir_of_known = click.option(
     "--data-dir",
@@ -26,54 +23,88 @@ _data_dir_of_known = click.option(
     help="Data directory of the cluster.  [default: that of the cluster that `dev` started on this machine]",
 )
 
-_console = click.option("--console", is_flag=True, help="Also serve the web console, and open it.")
+_PORT = click.IntRange(0, 65_000)
 
-_kafka_port = click.option(
-    "--kafka-port",
-    type=click.IntRange(0, 65_000),
-    help="Port on which the first broker serves Kafka clients; the others use the next ports. 0 picks free "
-    "ports. If it is in use, the cluster starts without the Kafka protocol.  [default: none with "
-    "--port-base; otherwise the ports of the last start, initially 9092]",
+
+def _option(name: str, **attributes: Any) -> Callable[[F], F]:
+    """Declare an option that a variable can set too, because CI services often take no arguments."""
+    variable = "STREAMKEEP_DEV_" + name[2:].partition("/")[0].replace("-", "_").upper()
+    return click.option(name, envvar=variable, **attributes)
+
+
+_START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
+    _option(
+        "--data-dir",
+        type=Folder(),
+        help="Directory for data, logs and dev.json.  [default: ~/.local/share/streamkeep/dev]",
+    ),
+    _option(
+        "--coordinators",
+        type=click.IntRange(1, MAX_COORDINATORS),
+        help="Number of coordinators.  [default: as many as have data, initially 3]",
+    ),
+    _option(
+        "--brokers",
+        type=click.IntRange(1, MAX_BROKERS),
+        default=DEFAULT_BROKERS,
+        show_default=True,
+        help="Number of brokers.",
+    ),
+    _option(
+        "--topics",
+        type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        help="Create and update the topics in this file, as `topic apply` does.",
+    ),
+    _option(
+        "--port-base",
+        type=_PORT,
+        help="Port of the first coordinator; the others use the next ports, and brokers start 100 "
+        "higher. 0 picks free ports. It cannot be changed once several coordinators have "
+        "data.  [default: the ports of the last start, initially 7101]",
+    ),
+    _option(
+        "--kafka-port",
+        type=_PORT,
+        help="Port on which the first broker serves Kafka clients; the others use the next ports. 0 picks "
+        "free ports. If it is in use, the cluster starts without the Kafka protocol.  [default: none with "
+        "--port-base; otherwise the ports of the last start, initially 9092]",
+    ),
+    _option(
+        "--registry-port",
+        type=_PORT,
+        help="Port of the schema registry, which needs the extra registry-server. 0 picks a free port. If it "
+        "is in use, the cluster starts without a registry.  [default: none with --port-base or --secure; "
+        "otherwise the port of the last start, initially 8081]",
+    ),
+    _option("--no-registry", is_flag=True, help="Start no schema registry."),
+    _option(
+        "--listen",
+        metavar="HOST",
+        help="Also serve clients on this address, or on all with 0.0.0.0. Without --secure, anyone who can "
+        "reach it has full access.  [default: 127.0.0.1]",
+    ),
+    _option(
+        "--advertise",
+        metavar="HOST",
+        help="The name or address at which those clients reach this machine.  [default: that of --listen, "
+        "or 127.0.0.1 for 0.0.0.0, which suits a container's published ports]",
+    ),
+    _option("--console/--no-console", default=False, help="Also serve the web console, and open it."),
+    click.option(
+        "--secure",
+        is_flag=True,
+        help="Use TLS, authentication and ACLs; makes a CA and the super user `admin`. The data"
+        " directory stays secured.",
+    ),
+    click.option(
+        "--detach", is_flag=True, help="Run in the background once the cluster is ready; `dev stop` stops it."
+    ),
 )
 
 
 def _start_options(function: F) -> F:
     function = local_options(function)
-    for option in (
-        click.option(
-            "--detach",
-            is_flag=True,
-            help="Run in the background once the cluster is ready; `dev stop` stops it.",
-        ),
-        click.option(
-            "--secure",
-            is_flag=True,
-            help="Use TLS, authentication and ACLs; makes a CA and the super user `admin`. The data"
-            " directory stays secured.",
-        ),
-        _kafka_port,
-        _console,
-        click.option(
-            "--port-base",
-            type=click.IntRange(0, 65_000),
-            help="Port of the first coordinator; the others use the next ports, and brokers start 100 "
-            "higher. 0 picks free ports. It cannot be changed once several coordinators have "
-            "data.  [default: the ports of the last start, initially 7101]",
-        ),
-        click.option(
-            "--brokers",
-            type=click.IntRange(1, MAX_BROKERS),
-            default=DEFAULT_BROKERS,
-            show_default=True,
-            help="Number of brokers.",
-        ),
-        click.option(
-            "--coordinators",
-            type=click.IntRange(1, MAX_COORDINATORS),
-            help="Number of coordinators.  [default: as many as have data, initially 3]",
-        ),
-        _data_dir,
-    ):
+    for option in reversed(_START_OPTIONS):
         function = option(function)
     return function
 
@@ -81,7 +112,7 @@ def _start_options(function: F) -> F:
 def _process_arguments(function: F) -> F:
     function = local_options(_data_dir_of_known(function))
     function = click.argument("number", type=click.IntRange(1), metavar="ID")(function)
-    return click.argument("role", type=click.Choice(ROLES), metavar="ROLE")(function)
+    return click.argument("role", type=click.Choice((*ROLES, REGISTRY)), metavar="ROLE")(function)
 
 
 @click.group(cls=NounGroup, invoke_without_command=True)
@@ -91,8 +122,11 @@ def dev(context: click.Context, /, **options: Any) -> None:
     """Run a whole cluster on this machine, for development.
 
     Starts three coordinators and three brokers, each in its own process. Runs until Ctrl-C, or in the
-    background with --detach. Kafka clients connect to localhost:9092. The data is kept for the next start.
-    The servers inherit settings from the environment, such as STREAMKEEP_BROKER_*.
+    background with --detach. Kafka clients connect to localhost:9092, and the schema registry is at
+    http://localhost:8081. The data is kept for the next start.
+
+    The servers inherit settings from the environment, such as STREAMKEEP_BROKER_*; a warning names those that
+    `dev` overrides. Every option but --secure and --detach has a variable, such as STREAMKEEP_DEV_BROKERS.
     """
     if context.invoked_subcommand is None:
         context.invoke(start, **options)
@@ -109,45 +143,50 @@ def dev(context: click.Context, /, **options: Any) -> None:
 @dev.command()
 @_start_options
 @pass_invocation
-def start(
-    invocation: Invocation,
-    /,
-    *,
-    data_dir: Path | None,
-    coordinators: int | None,
-    brokers: int,
-    port_base: int | None,
-    kafka_port: int | None,
-    secure: bool,
-    detach: bool,
-    console: bool,
-) -> None:
+def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **options: Any) -> None:
     """Start the cluster; the same as plain `streamctl dev`."""
     import random
 
     from streamctl.commands.dev import shell
+    from streamctl.commands.dev.registry import RegistryChoice
     from streamctl.ui.interrupts import run
     from streamkeep_local.failures import LocalClusterError
     from streamkeep_local.requirements import missing_server_extra
-    from streamkeep_local.security import is_secured, secured
     from streamkeep_local.store import ClusterStore, default_data_dir
     from streamkeep_local.supervisor import Supervisor
 
     if (problem := missing_server_extra()) is not None:
         raise LocalClusterError(problem)
-    if console:
+    if options["console"]:
         shell.check_console(detach=detach)
+    topics = {}
+    if options["topics"] is not None:
+        from streamctl.commands.topic.topics_file import read_topics
+
+        topics = read_topics(options["topics"])
     store = ClusterStore((data_dir or default_data_dir()).absolute())
-    plan = shell.planned(store, coordinators=coordinators, brokers=brokers, port_base=port_base)
+    plan = _plan(store, options)
+    registry = RegistryChoice(
+        options["registry_port"], options["no_registry"], has_port_base=options["port_base"] is not None
+    )
+    extras = shell.Extras(plan.brokers[0].hosts, registry, topics, options["console"])
+    running = shell.run_detached if detach else shell.run_attached
+    run(running(invocation, Supervisor(plan, store, random.SystemRandom()), store, extras))
+
+
+def _plan(store: ClusterStore, options: Mapping[str, Any]) -> ClusterPlan:
+    from streamctl.commands.dev import shell
+    from streamkeep_local.security import is_secured, secured
+
+    port_base, kafka_port = options["port_base"], options["kafka_port"]
+    plan = shell.planned(
+        store, coordinators=options["coordinators"], brokers=options["brokers"], port_base=port_base
+    )
     if kafka_port is not None or port_base is None:
         plan = shell.with_kafka(plan, store, kafka_port)
-    if secure or is_secured(store.data_dir):
+    if options["secure"] or is_secured(store.data_dir):
         plan = secured(plan)
-    supervisor = Supervisor(plan, store, random.SystemRandom())
-    if detach:
-        run(shell.run_detached(invocation, supervisor, store))
-    else:
-        run(shell.run_attached(invocation, supervisor, store, with_console=console))
+    return shell.with_hosts(plan, options["listen"], options["advertise"])
 
 
 @dev.command()
@@ -188,7 +227,7 @@ def stop(invocation: Invocation, /, *, data_dir: Path | None) -> None:
 def start_process(invocation: Invocation, /, *, role: str, number: int, data_dir: Path | None) -> None:
     """Restart a process that died or was stopped.
 
-    ROLE is coordinator or broker. The process keeps the data, address and options of its last start.
+    ROLE is coordinator, broker or registry. It keeps the data, address and options of its last start.
     """
     from streamctl.commands.dev import one_process
     from streamctl.contexts.dev_cluster import chosen_stores
@@ -203,7 +242,7 @@ def start_process(invocation: Invocation, /, *, role: str, number: int, data_dir
 def stop_process(invocation: Invocation, /, *, role: str, number: int, data_dir: Path | None) -> None:
     """Stop one process and leave the others running.
 
-    ROLE is coordinator or broker. `dev start-process` starts it again.
+    ROLE is coordinator, broker or registry. `dev start-process` starts it again.
     """
     from streamctl.commands.dev import one_process
     from streamctl.contexts.dev_cluster import chosen_stores

@@ -9,11 +9,21 @@ from collections.abc import Mapping, Sequence
 from enum import Enum
 from pathlib import Path
 
+from streamctl.commands.dev.addresses import is_loopback
 from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord, ProcessState
 from streamkeep_local.store import default_data_dir
 
 NAME = "streamctl"
-PLAINTEXT = "It listens on loopback in plaintext, without authentication; --secure changes that."
+
+
+def plaintext_warning(host: str) -> str:
+    """Say who can use a cluster without security that listens on `host`."""
+    if is_loopback(host):
+        return "It listens on loopback in plaintext, without authentication; --secure changes that."
+    return (
+        f"Warning: the cluster is open. It listens on {host} in plaintext, without authentication, so anyone "
+        "who can reach it can read, change and delete everything."
+    )
 
 
 def command_hint(words: str) -> str:

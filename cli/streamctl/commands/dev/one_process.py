@@ -99,7 +99,7 @@ def _known(store: ClusterStore, role: str, number: int) -> ProcessRecord:
         if record.id == number:
             return record
     ids = ", ".join(str(record.id) for record in records)
-    raise CommandError(f"the cluster has no {role} {number}; it has {ids}", ExitCode.NOT_FOUND)
+    raise CommandError(f"the cluster has no {role} {number}; it has {ids or 'none'}", ExitCode.NOT_FOUND)
 
 
 def _show(invocation: Invocation, record: ProcessRecord, sentence: str) -> None:

@@ -4,24 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 import click
 
 from streamctl.commands.console import local_console, require_console
+from streamctl.commands.dev.addresses import chosen_hosts, is_wildcard, overridden_variables
 from streamctl.commands.dev.hints import (
-    PLAINTEXT,
     as_flags,
     command_hint,
     data_dir_option,
     how_to_connect,
     how_to_connect_kafka,
+    plaintext_warning,
     why_cannot_start,
 )
-from streamctl.contexts.dev_cluster import is_running, known_bootstrap, running_store
+from streamctl.commands.dev.registry import RegistryChoice, start_registry
+from streamctl.contexts.dev_cluster import is_running, known_bootstrap, registry_of, running_store
 from streamctl.errors import CommandError, ExitCode
-from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation, not_utf8
+from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation, not_utf8, usage_errors
 from streamctl.reports.table import Table
 from streamctl.ui.output import emit, note
 from streamkeep_local.cluster_file import ProcessRecord, ProcessState
@@ -29,16 +33,22 @@ from streamkeep_local.ending import stop_processes
 from streamkeep_local.plan import (
     BROKER,
     COORDINATOR,
+    MAX_OUTSIDE_BROKERS,
     ClusterPlan,
+    Hosts,
     coordinator_count,
     default_kafka_ports,
     first_port,
     plan_cluster,
 )
+from streamkeep_local.ports import is_port_taken
 from streamkeep_local.processes import state_of
 from streamkeep_local.security import admin_options
 from streamkeep_local.store import ClusterStore
 from streamkeep_local.supervisor import Supervisor
+
+if TYPE_CHECKING:
+    from streamctl.commands.topic.changes import NewTopic
 
 COLUMNS = ("ROLE", "ID", "PID", "ADDRESS", "STATE", "DATA", "KAFKA")
 AUTO_CREATE_VARIABLE = "STREAMKEEP_BROKER_KAFKA_AUTO_CREATE_TOPICS"
@@ -87,6 +97,21 @@ def with_kafka(plan: ClusterPlan, store: ClusterStore, kafka_port: int | None) -
     return plan.with_kafka(kafka_port)
 
 
+def with_hosts(plan: ClusterPlan, listen: str | None, advertise: str | None) -> ClusterPlan:
+    """Return the plan with the hosts of --listen and --advertise. Raises UsageError if they cannot work."""
+    with usage_errors():
+        hosts = chosen_hosts(listen, advertise, is_secured=plan.needs_certificates)
+    if hosts == Hosts():
+        return plan
+    if len(plan.brokers) > MAX_OUTSIDE_BROKERS:
+        raise click.UsageError(f"--listen and --advertise allow at most {MAX_OUTSIDE_BROKERS} brokers")
+    try:
+        is_port_taken(0, hosts.listen)
+    except OSError as error:
+        raise click.UsageError(f"cannot listen on {hosts.listen}: {error.strerror}") from None
+    return plan.with_hosts(hosts)
+
+
 def _note_coordinator_count(present: Sequence[int], count: int, *, is_explicit: bool) -> None:
     if present == [1] and not is_explicit:
         note(
@@ -98,13 +123,22 @@ def _note_coordinator_count(present: Sequence[int], count: int, *, is_explicit: 
         note(f"New coordinators ({new}) cannot vote until you add them with `streamctl quorum add`.")
 
 
-async def run_detached(invocation: Invocation, supervisor: Supervisor, store: ClusterStore) -> None:
+@dataclass(frozen=True, slots=True)
+class Extras:
+    """What `dev` does besides starting coordinators and brokers on loopback."""
+
+    hosts: Hosts = field(default_factory=Hosts)
+    registry: RegistryChoice = field(default_factory=lambda: RegistryChoice(is_off=True))
+    topics: Mapping[str, NewTopic] = field(default_factory=dict)
+    console: bool = False
+
+
+async def run_detached(
+    invocation: Invocation, supervisor: Supervisor, store: ClusterStore, extras: Extras
+) -> None:
     """Start the cluster, print how to connect to it, and leave it running in the background."""
-    is_new = not store.coordinators()
-    await _start(supervisor, store)
-    if not is_new:
-        await upgrade(supervisor.coordinators, admin_options(store.data_dir))
-    _announce(invocation, supervisor, store, is_new=is_new)
+    announce = await _start(invocation, supervisor, store, extras)
+    announce()
     is_the_only_one = known_bootstrap() is not None
     where = "" if is_the_only_one else data_dir_option(store.data_dir)
     note(f"Stop it with {command_hint(f'dev stop{where}')}.")
@@ -117,21 +151,21 @@ def check_console(*, detach: bool) -> None:
     require_console()
 
 
-def _console(supervisor: Supervisor, store: ClusterStore) -> AbstractAsyncContextManager[None]:
+def _console(supervisor: Supervisor, store: ClusterStore, hosts: Hosts) -> AbstractAsyncContextManager[None]:
     from streamkeep.security import ClientSecurity
 
-    security = ClientSecurity.from_options(admin_options(store.data_dir))
-    return local_console("dev", ",".join(supervisor.coordinators), security)
+    admin = admin_options(store.data_dir)
+    # The console of a secured cluster acts as its super user, without TLS, so it stays on loopback.
+    bind = hosts.listen.strip("[]") if is_wildcard(hosts.listen) and not admin else None
+    bootstrap, security = ",".join(supervisor.coordinators), ClientSecurity.from_options(admin)
+    return local_console("dev", bootstrap, security, registry=registry_of(store), bind=bind)
 
 
 async def run_attached(
-    invocation: Invocation, supervisor: Supervisor, store: ClusterStore, *, with_console: bool = False
+    invocation: Invocation, supervisor: Supervisor, store: ClusterStore, extras: Extras
 ) -> None:
     """Start the cluster, print how to connect, and wait until Ctrl-C or until every process has exited."""
-    is_new = not store.coordinators()
-    await _start(supervisor, store)
-    if not is_new:
-        await upgrade(supervisor.coordinators, admin_options(store.data_dir))
+    announce = await _start(invocation, supervisor, store, extras)
     statuses: list[int | None] = []
 
     def report(record: ProcessRecord, status: int | None) -> None:
@@ -139,8 +173,8 @@ async def run_attached(
         _report_end(record, status)
 
     try:
-        _announce(invocation, supervisor, store, is_new=is_new)
-        async with _console(supervisor, store) if with_console else nullcontext():
+        announce()
+        async with _console(supervisor, store, extras.hosts) if extras.console else nullcontext():
             note("Press Ctrl-C to stop it.")
             await supervisor.watch(report)
     except asyncio.CancelledError:
@@ -155,16 +189,48 @@ async def run_attached(
         raise CommandError("every process of the cluster has exited", ExitCode.UNHEALTHY)
 
 
-async def _start(supervisor: Supervisor, store: ClusterStore) -> None:
+async def _start(
+    invocation: Invocation, supervisor: Supervisor, store: ClusterStore, extras: Extras
+) -> Callable[[], None]:
+    """Start the cluster with its extras, or leave nothing running. Return a function that announces it."""
+    is_new = not store.coordinators()
     with store.locked():
         records = store.read()
         reason = why_cannot_start(records, [state_of(record) for record in records], str(store.data_dir))
         if reason is not None:
             raise CommandError(reason)
         await supervisor.start()
+        try:
+            if not is_new:
+                await upgrade(supervisor.coordinators, admin_options(store.data_dir))
+            topics = await _apply(supervisor, store, extras.topics) if extras.topics else []
+            registry = await start_registry(supervisor, store, extras.registry, extras.hosts)
+        except BaseException:
+            await supervisor.stop()
+            raise
+
+    def announce() -> None:
+        _announce(invocation, supervisor, store, extras.hosts, is_new=is_new)
+        for text in filter(None, (registry, *topics, *overridden_variables(supervisor.records, os.environ))):
+            note(text)
+
+    return announce
 
 
-def _announce(invocation: Invocation, supervisor: Supervisor, store: ClusterStore, *, is_new: bool) -> None:
+async def _apply(supervisor: Supervisor, store: ClusterStore, topics: Mapping[str, NewTopic]) -> list[str]:
+    from streamctl.cluster import Cluster
+    from streamctl.commands.topic.applying import apply_topics
+    from streamkeep import Admin, Client, Tls
+
+    admin = admin_options(store.data_dir)
+    async with Client(supervisor.coordinators, tls=Tls(**admin) if admin else None) as client:
+        applied = await apply_topics(Cluster(client, Admin(client), note), topics, dry_run=False)
+    return [each.sentence(dry_run=False) for each in applied if each.action != "unchanged"]
+
+
+def _announce(
+    invocation: Invocation, supervisor: Supervisor, store: ClusterStore, hosts: Hosts, *, is_new: bool
+) -> None:
     emit_processes(invocation, [(record, state_of(record)) for record in supervisor.records])
     bootstrap = ",".join(supervisor.coordinators)
     admin = admin_options(store.data_dir)
@@ -173,13 +239,20 @@ def _announce(invocation: Invocation, supervisor: Supervisor, store: ClusterStor
     where = "" if is_found else f" --bootstrap {bootstrap}{as_flags(admin)}"
     words = "topic create flights" if is_new else "topic list"
     note(f"The cluster is ready. Try {command_hint(words + where)}.")
-    note(how_to_connect(bootstrap, admin) if admin else PLAINTEXT)
+    note(how_to_connect(bootstrap, admin) if admin else plaintext_warning(hosts.listen))
+    if outside := [
+        each.outside_address
+        for each in supervisor.records
+        if each.role == COORDINATOR and each.outside_address
+    ]:
+        note(f"Elsewhere, the SDK and streamctl connect with --bootstrap {','.join(outside)}.")
     if supervisor.kafka_addresses:
         note(how_to_connect_kafka(supervisor.kafka_addresses, is_secured=bool(admin)))
     elif supervisor.taken_kafka_port:
         note(
-            f"Port {supervisor.taken_kafka_port} is in use, so the cluster started without the Kafka "
-            "protocol. To serve Kafka clients, free that port or choose another with --kafka-port, and "
+            f"Warning: Port {supervisor.taken_kafka_port} is in use, so the cluster started without the "
+            "Kafka protocol, and Kafka clients would reach the program on that port instead. "
+            "To serve Kafka clients, free that port or choose another with --kafka-port, and "
             "restart the cluster."
         )
 

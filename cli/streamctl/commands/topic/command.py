@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -114,6 +115,37 @@ def create(
     )
     if invocation.is_data:
         emit(invocation, _outcome_fields(outcome))
+
+
+@topic.command()
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@dry_run_option
+@cluster_options
+@pass_invocation
+def apply(invocation: Invocation, /, *, file: Path, dry_run: bool) -> None:
+    """Create and update the topics that a TOML file lists. No topic is ever deleted.
+
+    Topics and settings that FILE omits stay as they are. Every change is checked before the first is made.
+
+    \b
+    [topics.orders]
+    partitions = 6
+    replication_factor = 3
+    settings = {retention_ms = "7d"}
+    """
+    from streamctl.commands.topic.applying import apply_topics
+    from streamctl.commands.topic.topics_file import read_topics
+    from streamctl.connection import ask
+
+    topics = read_topics(file)
+    applied = ask(invocation, lambda cluster: apply_topics(cluster, topics, dry_run=dry_run))
+    changed = [each for each in applied if each.action != "unchanged"]
+    for each in changed:
+        note(each.sentence(dry_run=dry_run))
+    if len(changed) < len(applied) or not applied:
+        note(f"Nothing to change in {counted(len(applied) - len(changed), 'topic')}.")
+    if invocation.is_data:
+        emit(invocation, [each._asdict() for each in applied])
 
 
 @topic.command("list")

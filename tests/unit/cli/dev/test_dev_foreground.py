@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from streamctl.commands.dev.one_process import start_process, stop_process
-from streamctl.commands.dev.shell import run_attached
+from streamctl.commands.dev.shell import Extras, run_attached
 from streamctl.invocation import Invocation
 from streamkeep_local.cluster_file import ProcessState
 from streamkeep_local.ending import stop_processes
@@ -43,5 +43,5 @@ async def test_a_cluster_in_the_foreground_ends_when_it_cannot_be_announced(
     monkeypatch.setattr("streamctl.commands.dev.shell.emit_processes", write)
     cluster = Cluster(fake_plan(tmp_path))
     with pytest.raises(OSError, match="No space left"):
-        await run_attached(Invocation(), cluster.supervisor, cluster.store)
+        await run_attached(Invocation(), cluster.supervisor, cluster.store, Extras())
     assert states(cluster.supervisor.records) == [ProcessState.DEAD] * 4

@@ -1,0 +1,90 @@
+"""Creates and updates topics so that they match a topics file. Nothing that the file omits is changed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal, NamedTuple
+
+from streamctl.cluster import Cluster
+from streamctl.commands.topic.changes import NewTopic, TopicChanges, change_topic, create_topic
+from streamctl.errors import CommandError, exit_code_for
+from streamctl.text import counted
+from streamkeep_common.errors import StreamkeepError, TopicExistsError, from_proto
+from streamkeep_common.settings import TOPIC_SETTINGS
+from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
+
+
+class Applied(NamedTuple):
+    """What was done to one topic, or would be. `changes` has entries such as `partitions 3 -> 6`."""
+
+    name: str
+    action: Literal["create", "update", "unchanged"]
+    changes: list[str]
+
+    def sentence(self, *, dry_run: bool) -> str:
+        done = f"Would {self.action}" if dry_run else f"{self.action.capitalize()}d"
+        return f"{done} topic '{self.name}': {', '.join(self.changes)}."
+
+
+async def apply_topics(cluster: Cluster, topics: Mapping[str, NewTopic], *, dry_run: bool) -> list[Applied]:
+    """Have the cluster check every change, and then make them unless `dry_run`. Raises CommandError."""
+    existing = {topic.name for topic in await cluster.admin.list_topics()}
+    applied: list[Applied] = []
+    for validate_only in (True,) if dry_run else (True, False):
+        applied = []
+        for name, wanted in topics.items():
+            try:
+                applied.append(
+                    await _apply(cluster, name, wanted, exists=name in existing, validate_only=validate_only)
+                )
+            except StreamkeepError as error:
+                outcome = "Nothing was changed" if validate_only else "The topics before it were applied"
+                text = f"topic '{name}': {error.message.rstrip('.')}. {outcome}"
+                raise CommandError(text, exit_code_for([error])) from error
+    return applied
+
+
+async def _apply(
+    cluster: Cluster, name: str, wanted: NewTopic, *, exists: bool, validate_only: bool
+) -> Applied:
+    if not exists:
+        try:
+            made = await create_topic(cluster, name, wanted, like=None, validate_only=validate_only)
+        except TopicExistsError:  # A client has just created it by using it.
+            return await _update(cluster, name, wanted, validate_only=validate_only)
+        shape = [counted(made.partitions, "partition"), f"RF {made.replication_factor}"]
+        return Applied(name, "create", [*shape, *map("=".join, wanted.settings.items())])
+    return await _update(cluster, name, wanted, validate_only=validate_only)
+
+
+async def _update(cluster: Cluster, name: str, wanted: NewTopic, *, validate_only: bool) -> Applied:
+    topic = await cluster.topic(name)
+    if topic.HasField("error"):
+        raise from_proto(topic.error)
+    changes = needed_changes(topic, wanted)
+    if not changes:
+        return Applied(name, "unchanged", [])
+    _, moves, differences = await change_topic(cluster, name, changes, validate_only=validate_only)
+    if failed := [move.outcome.error for move in moves or () if move.error is not None]:
+        raise from_proto(failed[0])
+    if changes.replication_factor is not None:
+        factors = "/".join(map(str, sorted(_replication_factors(topic))))
+        differences.append(f"RF {factors} -> {changes.replication_factor}")
+    return Applied(name, "update", differences or [*map("=".join, changes.settings.items())])
+
+
+def needed_changes(topic: TopicInfo, wanted: NewTopic) -> TopicChanges:
+    """Return what differs between a topic and its entry in the file. Raises InvalidSettingError."""
+    current = {setting.name: setting.value for setting in topic.settings}
+    settings = {
+        name: text
+        for name, text in wanted.settings.items()
+        if current.get(name) != (TOPIC_SETTINGS[name].canonical(text) if name in TOPIC_SETTINGS else text)
+    }
+    partitions = None if wanted.partitions == len(topic.partitions) else wanted.partitions
+    has_factor = _replication_factors(topic) == {wanted.replication_factor}
+    return TopicChanges(settings, (), partitions, None if has_factor else wanted.replication_factor)
+
+
+def _replication_factors(topic: TopicInfo) -> set[int]:
+    return {len(each.replicas) - len(each.removing_replicas) for each in topic.partitions}
