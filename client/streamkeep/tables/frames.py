@@ -17,6 +17,7 @@ from streamkeep.datatypes.declarations import ColumnType
 UNNAMED_INDEX = re.compile(r"__index_level_\d+__")
 """The column that pandas adds for an index without a name, which a filtered DataFrame has."""
 
+_LONG_INTERVAL = "has an interval with over 292 years of hours; cast it to VARCHAR"
 _DUCKDB_NESTED = ("list", "array", "struct", "tuple", "map")
 _DUCKDB_SCALAR = re.compile(
     r"u?(tinyint|smallint|integer|bigint)|hugeint|float|double|decimal|boolean|varchar|enum|uuid|blob|geometry"
@@ -53,9 +54,9 @@ def arrow_reader(table: ArrowStream) -> tuple[pa.RecordBatchReader, dict[str, Co
     if not hasattr(table, "__arrow_c_stream__"):
         raise TypeError(f"expected a DataFrame or another Arrow stream, not {type(table).__name__}")
     classes = {(each.__module__.partition(".")[0], each.__name__) for each in type(table).__mro__}
-    types = {}
     if type(table).__name__ == "DuckDBPyRelation":
-        types, table = _check_duckdb(table), _without_long_intervals(table)
+        types = _check_duckdb(table)
+        return _duckdb_reader(_failing_at_long_intervals(table)), types
     if classes & {("polars", "DataFrame"), ("polars", "LazyFrame")}:
         _check_polars(table)
     try:
@@ -71,7 +72,7 @@ def arrow_reader(table: ArrowStream) -> tuple[pa.RecordBatchReader, dict[str, Co
     if ("pandas", "DataFrame") in classes:
         _check_pandas(table, reader.schema)
     _check_pandas_columns(reader.schema)
-    return _with_range_index(reader), types
+    return _with_range_index(reader), {}
 
 
 def _check_duckdb(relation: Any) -> dict[str, ColumnType]:
@@ -89,16 +90,26 @@ def _check_duckdb(relation: Any) -> dict[str, ColumnType]:
     return {name: ColumnType("uuid") for name, column_type in columns if column_type.id == "uuid"}
 
 
-def _without_long_intervals(relation: Any) -> Any:
-    """Return a relation that fails at an interval of a million hours or more. DuckDB's export converts the
-    hours to nanoseconds, which overflow without an error.
+def _duckdb_reader(relation: Any) -> pa.RecordBatchReader:
+    try:
+        return pa.RecordBatchReader.from_stream(relation)
+    except Exception as error:
+        if _LONG_INTERVAL not in str(error):
+            raise
+        raise ValueError(str(error).partition("Error: ")[2]) from None
+
+
+def _failing_at_long_intervals(relation: Any) -> Any:
+    """Return a relation that fails at an interval whose hours DuckDB's export would overflow unnoticed, when
+    it converts them to nanoseconds. A separate query would use up a relation that can be read only once.
     """
     columns, is_guarded = [], False
     for number, (name, column_type) in enumerate(zip(relation.columns, relation.types, strict=True), 1):
         value = f"#{number}"
         if any(part.id == "interval" for part in _duckdb_scalars(column_type)):
-            problem = f"column {name!r} has an interval of a million hours or more; cast it to VARCHAR"
-            is_long = rf"regexp_matches({value}::varchar, '\d{{7}}:\d\d:\d\d')"
+            problem = f"column {name!r} {_LONG_INTERVAL}"
+            hours = rf"regexp_extract_all({value}::varchar, '(\d+):\d\d:\d\d', 1)::double[]"
+            is_long = f"list_max({hours}) >= {2**63 // (3_600 * 10**9)}"
             refusal = "error('" + problem.replace("'", "''") + "')"
             value, is_guarded = f"case when {is_long} then {refusal} else {value} end", True
         columns.append(value + ' as "' + name.replace('"', '""') + '"')

@@ -320,9 +320,9 @@ def test_a_time_with_a_zone_is_refused_until_it_is_cast_to_text(cluster, client,
 def test_an_interval_that_duckdbs_export_would_overflow_is_refused(cluster, client, form: str) -> None:
     topic, query = cluster.topic(), f'''select 1 as n, {form} as "it's ""long"""'''
     with duckdb.connect() as database:
-        with pytest.raises(duckdb.Error, match=r"column .*long.* has an interval of a million hours"):
+        with pytest.raises(ValueError, match=r"^column .*long.* has an interval with over 292 years"):
             send(client, topic, database.sql(query.format("to_hours(-3000000)")))
-        send(client, topic, database.sql(query.format("to_hours(999999)")))
+        send(client, topic, database.sql(query.format("to_hours(2500000)")))
     (record,) = cluster.records(topic)
     assert list(json.loads(record.value)) == ["n", 'it\'s "long"']
 
