@@ -1,10 +1,14 @@
 """Sinks that resume in another cluster at a restore point."""
 
 import json
+import re
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 from streamkeep import Admin, Producer
+from streamkeep.connect import Refused
 from streamkeep.connect.testing import run_once
 from streamkeep.testing import Cluster
 from tests.support.mirrors import mirror_once
@@ -36,3 +40,33 @@ async def test_the_file_sink_writes_each_surviving_record_once(tmp_path, skip):
         await run_once(west.bootstrap, sink)
     rows = [line for file in tmp_path.glob("orders/*/*") for line in file.read_text().splitlines()]
     assert sorted(json.loads(each)["n"] for each in rows) == [*range(31), *range(100, 110)]
+
+
+async def test_a_sink_that_is_newer_than_the_restore_point_refuses_to_repeat_rows_and_says_how_to_go_on(
+    tmp_path,
+):
+    out, database = tmp_path / "out", tmp_path / "shop.db"
+    table = {"url": f"sqlite:///{database}", "table": "orders", "mode": "insert", "auto_create": True}
+    files = {"name": "files", "connector": "files-sink", "topics": ["orders"], "config": {"path": str(out)}}
+    sql = {"name": "rows", "connector": "sql", "topics": ["orders"], "config": table}
+    async with Cluster() as east, Cluster() as west, Admin(west.bootstrap) as admin:
+        await east.create_topic("orders")
+        await order(east, range(5))
+        await mirror_once(east.bootstrap, west.bootstrap)
+        for sink in (files, sql):
+            await run_once(east.bootstrap, sink)
+        await admin.failover("dr")
+        await order(west, range(5, 8))
+        with pytest.raises(Refused, match="move them out of orders/"):
+            await run_once(west.bootstrap, files)
+        (earlier,) = out.glob("orders/*")
+        earlier.unlink()
+        with pytest.raises(Refused, match="To continue after them") as refusal:
+            await run_once(west.bootstrap, sql)
+        with closing(sqlite3.connect(database, isolation_level=None)) as connection:
+            connection.execute(re.search(r"UPDATE .*'", str(refusal.value))[0])
+            for sink in (files, sql):
+                await run_once(west.bootstrap, sink)
+            assert sorted(n for (n,) in connection.execute("SELECT n FROM orders")) == list(range(8))
+    rows = [line for file in out.glob("orders/*") for line in file.read_text().splitlines()]
+    assert sorted(json.loads(each)["n"] for each in rows) == list(range(8))

@@ -42,6 +42,21 @@ class OffsetTable:
             connection.execute(self.table.insert(), row)
         return stored or 0
 
+    def refuse_namesake(self, connection: sa.Connection, partition: Partition) -> None:
+        """Raise Refused if this connector is new to the topic, but one of its name has written from it."""
+        of_topic = self.table.select().filter_by(connector=self._context.name, topic_id=partition.topic_id)
+        rows = connection.execute(of_topic).all()
+        if any(row.connector_id == self._context.id for row in rows):
+            return
+        for other in (row.connector_id for row in rows if row.next_offset > 0):
+            raise Refused(
+                f"another connector named '{self._context.name}' has written rows from {partition.topic}, "
+                "as when a sink was created or reset after a failover's restore point. To continue after "
+                f"them, run: UPDATE {self.table.fullname} SET connector_id = '{self._context.id}' WHERE "
+                f"connector_id = '{other}' AND topic_id = '{partition.topic_id}'. To insert them again, "
+                "delete those offsets instead"
+            )
+
     def read_all(self, connection: sa.Connection) -> dict[tuple[str, int], int]:
         """Return the connector's offsets by topic id and partition, without locking them."""
         if not sa.inspect(connection).has_table(self.table.name, self.table.schema):

@@ -94,7 +94,9 @@ class Sql(Settings, TransactionalSink):
             routed = await self._routed_topics()
             await self._run(lambda writer: writer.admit(routed))
             self._admitted.add(partition.topic)
-        return await self._run(lambda writer: writer.stored_offset(partition))
+        topic = self.context.client.metadata.view.topics.get(partition.topic)
+        was_mirror = topic is not None and bool(topic.mirror.branches)
+        return await self._run(lambda writer: writer.stored_offset(partition, was_mirror=was_mirror))
 
     async def write_range(self, span: Range, records: Sequence[Record]) -> None:
         await self._run(lambda writer: writer.write(span, records))

@@ -9,11 +9,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol
 
-from streamkeep.connect import Batching, PlannedSink, Range, Record
+from streamkeep.connect import Batching, PlannedSink, Range, Record, Refused
 from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
-from streamkeep.connect.connectors.files.writing.paths import offsets_in, path_of
+from streamkeep.connect.connectors.files.writing.paths import StoredFile, path_of, stored_files
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.times import check_formats
 from streamkeep.datatypes.values import as_text, encode, without_formula
@@ -104,6 +104,8 @@ class PartitionedSink(PlannedSink[Contents]):
             has_full_types=self.types == "full" and self.format == "parquet",
         )
         self._destination = self.destination()
+        is_gzipped = self.compression == "gzip" and self.format != "parquet"
+        self._extension = self.format + (".gz" if is_gzipped else "")
 
     @abstractmethod
     def destination(self) -> Destination:
@@ -136,22 +138,31 @@ class PartitionedSink(PlannedSink[Contents]):
     async def store(self, span: Range, encoded: Contents) -> None:
         """Write the records of the offset range `span`, as one file in each folder that `encoded` assigns
         records to. Files are rendered one at a time, so only one is in memory."""
-        extension = self.format + (".gz" if self.compression == "gzip" and self.format != "parquet" else "")
         for folder, records in encoded.folders.items():
-            path = path_of(span, folder, self.context.id, extension)
+            path = path_of(span, folder, self.context.id, self._extension)
             await self._destination.create(
                 path, await asyncio.to_thread(self._render, records, encoded.columns)
             )
             self.context.details["last_file"] = path
 
     async def without_stored(self, span: Range, encoded: Contents) -> Contents:
-        """Leave out the records in `span` that a file in their folder already covers."""
+        """Leave out the records in `span` that a file in their folder already covers.
+
+        Raises Refused if the sink is new to a folder in which another sink has written those records.
+        """
         # Each folder is checked by itself, because the last flush may have written only some of its files.
         folders = {}
         for folder, records in encoded.folders.items():
-            names = await self._destination.names_in(f"{span.partition.topic}/{folder}")
-            stored = offsets_in(names, span, folder, self.context.id)
-            if rest := [each for each in records if not any(each.offset in offsets for offsets in stored)]:
+            path = f"{span.partition.topic}/{folder}"
+            names = await self._destination.names_in(path)
+            files = stored_files(names, span.partition, folder, self.context.id)
+            own = [each for each in files.values() if each.is_own]
+            for name, file in () if own else files.items():
+                if file.extension.startswith(self.format) and len(_outside([file], span, records)) < len(
+                    records
+                ):
+                    raise _written_by_another(path + name, span.partition.topic)
+            if rest := _outside(own, span, records):
                 folders[folder] = rest
         return encoded._replace(folders=folders)
 
@@ -167,6 +178,23 @@ class PartitionedSink(PlannedSink[Contents]):
             else _jsonl_file(rows)
         )
         return gzip.compress(data, compresslevel=6, mtime=0) if self.compression == "gzip" else data
+
+
+def _outside(files: Iterable[StoredFile], span: Range, records: list[Record]) -> list[Record]:
+    """Return the records without those in `span` whose offsets one of the files covers."""
+    overlaps = (range(max(span.start, it.offsets.start), min(span.end, it.offsets.stop)) for it in files)
+    for offsets in filter(None, overlaps):
+        records = [each for each in records if each.offset not in offsets]
+    return records
+
+
+def _written_by_another(path: str, topic: str) -> Refused:
+    # A name does not tell whether the other sink had the same transforms, so its files cannot be adopted.
+    return Refused(
+        f"{path} already has records that this sink would write again. If the sink was created or reset "
+        f"after a failover's restore point, this cluster does not know its earlier files: move them out of "
+        f"{topic}/ and start it again, and it writes every record that this cluster has"
+    )
 
 
 def _jsonl_file(rows: Iterable[dict[str, Any]]) -> bytes:

@@ -7,7 +7,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from streamkeep.connect import Partition, Range
@@ -74,14 +74,26 @@ def path_of(span: Range, folder: str, connector_id: str, extension: str) -> str:
     return f"{topic}/{folder}{topic[:100]}-{number}-{span.start:012}-{span.end:012}-{tag}.{extension}"
 
 
-def offsets_in(names: Iterable[str], span: Range, folder: str, connector_id: str) -> list[range]:
-    """Return the offsets within `span` for which this connector has written one of the named files."""
-    topic, number, _ = span.partition
-    tag = _tag(span.partition, folder, connector_id)
-    pattern = re.compile(rf"{re.escape(topic[:100])}-{number}-(\d{{12,19}})-(\d{{12,19}})-{tag}\..+")
-    files = filter(None, map(pattern.fullmatch, names))
-    ranges = (range(max(span.start, int(each[1])), min(span.end, int(each[2]))) for each in files)
-    return [each for each in ranges if each]
+class StoredFile(NamedTuple):
+    """What a file's name says about it."""
+
+    offsets: range
+    is_own: bool
+    """Whether this connector wrote it, from this topic and not from an earlier one of the same name."""
+    extension: str
+
+
+def stored_files(
+    names: Iterable[str], partition: Partition, folder: str, connector_id: str
+) -> dict[str, StoredFile]:
+    """Return those of the named files in a folder that any sink has written from the partition."""
+    topic, number, _ = partition
+    tag = _tag(partition, folder, connector_id)
+    pattern = re.compile(rf"{re.escape(topic[:100])}-{number}-(\d{{12,19}})-(\d{{12,19}})-(\w{{12}})\.(.+)")
+    return {
+        each[0]: StoredFile(range(int(each[1]), int(each[2])), each[3] == tag, each[4])
+        for each in filter(None, map(pattern.fullmatch, sorted(names)))
+    }
 
 
 def _tag(partition: Partition, folder: str, connector_id: str) -> str:
