@@ -30,6 +30,8 @@ from streamkeep_proto.v1.queues_pb2 import (
 from streamkeep_proto.v1.restore_points_pb2 import GroupPoint, RestorePoint
 
 GROUPS_AT_A_TIME = 64
+COPY_GROUPS = "copy group offsets"
+"""The name of this job in the errors of a link's status."""
 
 Offsets = Mapping[TopicPartition, CommittedOffset]
 

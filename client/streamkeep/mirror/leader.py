@@ -25,7 +25,7 @@ from streamkeep.mirror.acls import AclCopier
 from streamkeep.mirror.checkpoints import MAX_ERROR_BYTES
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.destination import Destination
-from streamkeep.mirror.group_offsets import commit_groups
+from streamkeep.mirror.group_offsets import COPY_GROUPS, commit_groups
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
 from streamkeep.mirror.source import Source, SourceTopic
@@ -326,7 +326,7 @@ class Leader:
         restored: dict[str, bytes] = {}
         while True:
             await self._has_stored.wait()
-            async with self._job("copy group offsets"):
+            async with self._job(COPY_GROUPS):
                 await destination.refresh()
                 mirrors = destination.mirrors
                 points = [each.point for each in map(destination.state.point_of, mirrors.values()) if each]

@@ -6,6 +6,7 @@ as by `make trial NAME=kafka-migration`.
 
 import asyncio
 import os
+import signal
 from contextlib import closing
 
 import confluent_kafka
@@ -24,6 +25,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.records import Codec
 from streamkeep_common.seams.real.clock import RealClock
 from tests.bench.peers.kafka import Kafka
+from tests.support.cli.program import Streamctl
 from tests.support.kafka.java import KAFKA, QUICK_START
 from tests.support.mirrors import caught_up, running
 from tests.support.waiting import DEADLINE_S, eventually
@@ -32,18 +34,24 @@ PAGE = b"/shop/cart/checkout" * 50
 
 
 @pytest.fixture(scope="module")
-def source(tmp_path_factory):
+def server(tmp_path_factory):
+    """Kafka's address, and its process id if it is a real one."""
     if "REAL_KAFKA" not in os.environ:
         with Cluster(kafka=True, broker_settings={"compaction_check_ms": "100"}) as cluster:
-            yield cluster.kafka_bootstrap
+            yield cluster.kafka_bootstrap, None
         return
     KAFKA.fetch()
     real = Kafka(tmp_path_factory.mktemp("kafka"), jvm=QUICK_START)
     try:
         real.start()
-        yield real.bootstrap
+        yield real.bootstrap, real.pids()[0]
     finally:
         real.stop()
+
+
+@pytest.fixture(scope="module")
+def source(server):
+    return server[0]
 
 
 @pytest.fixture(scope="module")
@@ -237,3 +245,34 @@ async def test_a_record_that_kafka_has_replaced_stops_the_partition_and_blocks_t
 
     async with running(config):
         await eventually(has_stopped)
+
+
+async def test_the_drill_command_accepts_kafka(link, source, destination, tmp_path):
+    config, file = link("drilled"), tmp_path / "link.toml"
+    ends = f'source = "kafka://{source}"\ndestination = "{destination.bootstrap}"'
+    file.write_text(f'name = "drilled"\n{ends}\ntopics = ["drilled"]\ngroups = []')
+    write(source, "drilled", [b"x"])
+    async with running(config):
+        await caught_up(config)
+        drill = await asyncio.to_thread(Streamctl(tmp_path), "mirror", "drill", str(file), "-o", "json")
+    assert (drill.json["findings"], drill.json["compared_partitions"]) == ([], 1)
+
+
+@pytest.mark.skipif("REAL_KAFKA" not in os.environ, reason="it slows down the process of a real Kafka")
+async def test_a_link_waits_out_a_slow_kafka_with_thousands_of_groups(server, admin, link):
+    (source, pid), config = server, link("crowded")
+    write(source, "crowded", [b"x"] * 3)
+    offsets = {f"crowded-{number}": (number % 4, "") for number in range(2_000)}
+    await first_commit(source, "crowded", offsets)
+    async with running(config):
+        for pause_s in (*[0.25] * 60, 7):  # Kafka runs for 2 % of the time, and then outlasts a timeout.
+            os.kill(pid, signal.SIGSTOP)
+            try:
+                await asyncio.sleep(pause_s)
+            finally:
+                os.kill(pid, signal.SIGCONT)
+            await asyncio.sleep(0.005)
+        await caught_up(config)
+        await admin.switchover(config)
+    found = (await admin.list_group_offsets(offsets)).values_or_raise()
+    assert {group: (each["crowded", 0].offset, "") for group, each in found.items()} == offsets

@@ -5,7 +5,7 @@ from unittest.mock import patch
 
 import pytest
 
-from streamkeep import Acl, Admin
+from streamkeep import Acl, Admin, Consumer
 from streamkeep.mirror import checkpoints
 from streamkeep.mirror.cluster_source import ClusterSource
 from streamkeep.mirror.operations.drill import drill
@@ -203,3 +203,42 @@ async def test_a_drill_compares_groups_users_and_acls_with_the_source_and_not_wi
         "the destination has no users for shop",
         "only the source has these ACLs: allow User:shop read on topic 't'",
     ]
+
+
+@in_two_regions
+async def test_a_drill_only_warns_of_a_group_that_is_ahead_because_it_has_moved(regions):
+    (config, link), east, west = await mirrored(regions), regions.east, regions.west
+    await east.write("t", [b"more"] * 3)
+
+    async def verdict():
+        report = await regions.operate(drill, config, dry_run=True)
+        return report.findings, report.warnings
+
+    moved = [], ["group g has read further in the mirrors of t-0, and would continue from there"]
+    await regions.caught_up(config)
+    async with Consumer(west.client, group="g", idle_timeout_ms=500) as consumer:
+        await consumer.subscribe("t")
+        assert [each async for each in consumer]
+        await consumer.commit()
+        assert await verdict() == moved
+        await east.write("t", [b"newer"])
+        await east.admin.alter_group_offsets("g", {("t", 0): 6})
+        assert "has members in the destination" in (await verdict())[0][0]
+    await east.admin.alter_group_offsets("g", {("t", 0): 1})
+    assert await verdict() == moved
+    await regions.stop_link(link)
+    await regions.run_link(replace(config, groups=()))
+    assert await verdict() == (["group g does not have the restore point's offsets in t-0"], [])
+
+
+@in_two_regions
+async def test_keep_source_with_reverse_keeps_the_destination_even_after_the_first_failover(regions):
+    (config, link), east, west = await mirrored(regions), regions.east, regions.west
+    await regions.stop_link(link)
+    await regions.operate(fail_over, config)
+    await east.write("t", [b"stray"])
+    await west.write("t", [b"live"])
+    assert (await regions.operate(failback, config.reversed(), keep_source=True)).saved_records == 1
+    await regions.run_link(config.reversed())
+    assert await east.values("t") == await west.values("t") == [[b"old", b"live"], [b"old"]]
+    assert await east.values("t.diverged") == [[b"stray"], []]

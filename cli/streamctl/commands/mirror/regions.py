@@ -190,10 +190,9 @@ def drill(invocation: Invocation, /, *, file: Path, reverse: bool, **options: An
 
     FILE defines a mirror link, which copies topics between two clusters. The drill compares those topics'
     records, settings and group offsets in both clusters. It then takes a scratch topic through a failover, a
-    failback and a switchover.
+    failback and a switchover. A Kafka source is only compared.
     """
     config = load_link(invocation, file, reverse=reverse)
-    _check_not_kafka(config, "a drill")
     report = _run(invocation, config, lambda admin: admin.drill(config, progress=note, **options))
     emit(invocation, {"name": config.name, **asdict(report)}, _drill_table(report))
     for warning in report.warnings:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import aclosing
 from hashlib import blake2b
+from itertools import groupby
+from operator import itemgetter
 from typing import Final
 
 from streamkeep.client import Client
@@ -12,11 +14,13 @@ from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.diverged import LogReader
+from streamkeep.mirror.group_offsets import COPY_GROUPS
 from streamkeep.mirror.operations.plans import listed
-from streamkeep.mirror.operations.steps import POLL_S, admin_of, groups_with_members, offsets_of
+from streamkeep.mirror.operations.steps import POLL_S, admin_of, groups_with_members, offsets_of, stored_state
 from streamkeep.mirror.planning import acls_of_link
 from streamkeep.mirror.points import first_offsets
 from streamkeep.mirror.source import Source, SourceTopic
+from streamkeep.mirror.state import LinkState
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import OffsetOutOfRangeError, StreamkeepError, UnknownGroupError
 from streamkeep_common.mirroring import LOCAL_SETTINGS, state_name
@@ -140,41 +144,58 @@ async def _last_values(
 
 async def group_problems(
     config: LinkConfig, source: Source, destination: Client, topics: Collection[SourceTopic]
-) -> list[str]:
-    """Return a message for each group or work queue whose state in the destination is not the source's."""
-    # A group is reported if it has members in the destination, or does not catch up in GROUP_DELAY_S.
+) -> tuple[list[str], list[str]]:
+    """Return findings about the groups and work queues whose state in the destination is not the source's,
+    and warnings about the groups that have moved there and read further.
+    """
     point = await source.take_point(topics)
     first = _offsets_in(point, config)
     groups = sorted({group for group, _ in first})
     active = await groups_with_members(destination, groups)
-    behind = [each for each in first if each[0] not in active]
-    queues = [
-        each for each in point.groups if each.HasField("queue_state") and config.selects_group(each.group)
-    ]
+    selected = (each for each in point.groups if config.selects_group(each.group))
+    queues = [each for each in selected if each.HasField("queue_state")]
+    busy = {each.group for each in point.groups if each.HasField("queue") and each.group in active}
+    differing, found = list(first), GroupOffsets()
     deadline_s = destination.clock.monotonic() + GROUP_DELAY_S
-    while (behind or queues) and destination.clock.monotonic() < deadline_s:
+    while (differing or queues) and destination.clock.monotonic() < deadline_s:
         await destination.clock.sleep(10 * POLL_S)
         found = await _committed_offsets(destination, groups)
         latest = _offsets_in(await source.take_point(topics), config)
-        behind = [each for each in behind if not _is_between(found.get(each), first[each], latest.get(each))]
-        queues = [
-            each for each in queues if each.group not in active and await _queue_differs(destination, each)
-        ]
-    problems = [
-        f"group {each} has members in the destination cluster, so its offsets are not copied"
-        for each in active
+        differing = [it for it in differing if not _is_between(found.get(it), first[it], latest.get(it))]
+        queues = [it for it in queues if it.group not in busy and await _queue_differs(destination, it)]
+    followed = _followed_offsets(await stored_state(destination, config.name), config)
+    ahead = [each for each in differing if each in followed and found.get(each, -1) > first[each]]
+    behind = _by_group(set(differing).difference(ahead))
+    findings = [
+        f"group {group} has members in the destination cluster, so its offsets are not copied"
+        if group in active
+        else f"group {group} does not have the restore point's offsets in {behind[group]}"
+        for group in sorted({*behind, *busy})
     ]
-    for group in sorted({group for group, _ in behind}):
-        partitions = listed(partition for name, partition in behind if name == group)
-        problems.append(f"group {group} does not have the restore point's offsets in {partitions}")
-    problems += (
-        f"queue {each.group} is missing, or differs in its pause or its dead letters" for each in queues
-    )
-    if point.hidden_groups:
-        problems.append(
-            f"{point.hidden_groups} of the source's groups cannot be compared: you may not describe them"
-        )
-    return problems
+    findings += (f"queue {it.group} is missing, or differs in its pause or its dead letters" for it in queues)
+    if hidden := point.hidden_groups:
+        findings.append(f"{hidden} of the source's groups cannot be compared: you may not describe them")
+    return findings, list(_moved_warnings(_by_group(ahead), set(active).difference(behind, busy)))
+
+
+def _moved_warnings(ahead: Mapping[str, str], active: set[str]) -> Iterator[str]:
+    for group, partitions in ahead.items():
+        yield f"group {group} has read further in the mirrors of {partitions}, and would continue from there"
+    for group in sorted(active.difference(ahead)):
+        yield f"group {group} has members in the destination cluster, so its next offsets are not copied"
+
+
+def _followed_offsets(state: LinkState, config: LinkConfig) -> set[tuple[str, TopicPartition]]:
+    """Return the offsets that the link commits. Only the group's own commit keeps one of them ahead."""
+    if any(each.startswith(f"cannot {COPY_GROUPS}") for each in state.status.errors):
+        return set()
+    return {each for stored in state.points.values() for each in _offsets_in(stored.point, config)}
+
+
+def _by_group(offsets: Collection[tuple[str, TopicPartition]]) -> dict[str, str]:
+    """Return each group's partitions, listed for a message."""
+    grouped = groupby(sorted(offsets), key=itemgetter(0))
+    return {group: listed(partition for _, partition in each) for group, each in grouped}
 
 
 def _is_between(found: int | None, first: int, latest: int | None) -> bool:

@@ -149,7 +149,9 @@ async def _compare(
     report.warnings += losses.left_out_warnings(stored.state, mirrors)
     async with aclosing(ClusterSource(source, config)) as reading:
         topics = [source_topic(each) for each in originals]
-        report.findings += await comparison.group_problems(config, reading, destination, topics)
+        findings, warnings = await comparison.group_problems(config, reading, destination, topics)
+    report.findings += findings
+    report.warnings += warnings
     partitions = plans.partitions_in(mirrors)
 
     async def matches(each: TopicPartition) -> bool | None:

@@ -32,6 +32,7 @@ from streamkeep.mirror.operations.steps import (
     for_each,
     freeze,
     groups_with_members,
+    namesakes,
     offsets_of,
     open_transaction_warnings,
     silently,
@@ -70,7 +71,10 @@ async def failback(
     """
 
     async def attempt() -> Report:
-        promoted = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
+        of_link = await topics_of_link(destination, config.name)
+        if keep_source:  # A link's original source does not know the link until it is first frozen.
+            of_link |= await namesakes(destination, (await topics_of_link(source, config.name)).values())
+        promoted = plans.select_topics(config.name, of_link, topics)
         names = {each.name for each in promoted}
         old = await describe_topics(
             source, lambda each: each.name in names or config.selects_topic(each.name)

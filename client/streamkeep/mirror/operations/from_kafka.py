@@ -308,10 +308,9 @@ async def drill_from_kafka(
             report.findings.append(error.message)
             return report
         report.lag_ms = round((destination.clock.monotonic() - began_s) * 1_000)
-    report.findings += await comparison.group_problems(
-        config, source, destination, [each for each, _ in pairs]
-    )
-    report.warnings += left_out_warnings(stored.state, mirrors)
+    findings, warnings = await comparison.group_problems(config, source, destination, [it for it, _ in pairs])
+    report.findings += findings
+    report.warnings += [*warnings, *left_out_warnings(stored.state, mirrors)]
     losses = await retention_losses(destination, mirrors, [point])
     report.findings += filter(None, [_unread_groups(point), *losses.refusals])
     report.findings += await _differences(source, destination, mirrors, point)
