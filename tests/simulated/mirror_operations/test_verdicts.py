@@ -169,15 +169,19 @@ async def test_a_failover_outranks_an_earlier_forced_cancellation(regions):
 
 @in_two_regions
 async def test_a_failover_by_mistake_is_undone_without_touching_the_source(regions):
-    (config, _), east, west = await mirrored(regions), regions.east, regions.west
+    (config, link), east, west = await mirrored(regions), regions.east, regions.west
     transaction = await (await east.producer("slow")).begin_transaction()
     await (await transaction.send("t", b"open", partition=0))
     await regions.caught_up(config)
     await regions.operate(fail_over, config)
     await west.commit("t", b"stray", offset=DEFAULT_SKIP)
     await transaction.commit()
-    assert (await regions.operate(failback, config, keep_source=True)).saved_records == 2
-    await regions.caught_up(config)
+    await regions.stop_link(link)
+    report = await regions.operate(failback, config, keep_source=True)
+    assert (report.saved_records, [each.kept_offset for each in report.partitions]) == (2, [3, 2])
+    assert [each for each in report.warnings if "compaction" in each] == []
+    assert await west.values("t") == [[b"old"], [b"old"]]
+    await regions.run_link(config)
     assert await west.values("t") == await east.values("t") == [[b"old", b"open"], [b"old"]]
     assert (await west.values("t.diverged"), await west.offset("t") <= 3) == ([[b"stray"]] * 2, True)
     assert (await regions.operate(failback, config, keep_source=True)).unchanged_topics == ["t"]

@@ -46,7 +46,14 @@ from streamkeep.mirror.state import ACLS, USED, LinkState, read_checkpoints, see
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError, UnknownGroupError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
-from streamkeep_proto.v1.metadata_pb2 import CUT_DIVERGED, CUT_RESTART, TOPIC_MIRROR, MirrorBranch, MirrorCut
+from streamkeep_proto.v1.metadata_pb2 import (
+    CUT_DIVERGED,
+    CUT_RESTART,
+    CUT_TAIL,
+    TOPIC_MIRROR,
+    MirrorBranch,
+    MirrorCut,
+)
 from streamkeep_proto.v1.mirror_state_pb2 import EpochSeed, MirrorCheckpoint, SourceEpoch
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
 
@@ -342,8 +349,7 @@ class Demotion:
             or common_end < self._branches.get(partition, MirrorBranch()).offset
         ):
             return common_end
-        promotions = self._promoted[partition.topic].mirror.promotions
-        return next((each.offset for each in promotions if each.partition == partition.partition), common_end)
+        return _promotion_offset(self._promoted[partition.topic], partition.partition) or common_end
 
     async def _read_checkpoints(
         self, ours: LinkState, theirs: LinkState
@@ -392,8 +398,12 @@ class _Planner(NamedTuple):
         stable = min(common, branch.stable_offset, tail.first_offset)
         compacted_end = (await self.old.compacted_end(ours))[1] if stable < end else 0
         may_compact = any(is_compacted(settings_in(side)) for side in (topic, pair.live))
+        kind = CUT_DIVERGED
+        if is_undone and not may_compact and compacted_end == _promotion_offset(topic, each.partition):
+            # The failover's gap counts as compacted, but it has replaced no record.
+            kind, compacted_end = CUT_TAIL, 0
         kept = stable if compacted_end > stable or may_compact else common
-        cut = MirrorCut(partition=each.partition, offset=kept, kind=CUT_DIVERGED) if kept < end else None
+        cut = MirrorCut(partition=each.partition, offset=kept, kind=kind) if kept < end else None
         epoch = SourceEpoch()
         if kept < start:
             cut = MirrorCut(partition=each.partition, offset=live_start, kind=CUT_RESTART)
@@ -414,6 +424,11 @@ class _Planner(NamedTuple):
             return True
         ends = await offsets_of(self.live_logs.client, [pair.partition], "latest")
         return ends[pair.partition] > kept and 2 * age_ms > int(settings_in(pair.live)["delete_retention_ms"])
+
+
+def _promotion_offset(topic: TopicInfo, partition: int) -> int | None:
+    """Return the offset at which a partition was last made writable, after any gap."""
+    return next((each.offset for each in topic.mirror.promotions if each.partition == partition), None)
 
 
 async def _common_end(
