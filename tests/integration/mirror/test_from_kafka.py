@@ -2,12 +2,13 @@
 
 import pytest
 
-from streamkeep import Admin, Consumer, Producer
+from streamkeep import Admin, Consumer, Producer, errors
 from streamkeep.mirror import Endpoint, LinkConfig, LinkFileError
 from streamkeep.mirror.kafka import reading
 from streamkeep.mirror.kafka.source import KafkaSource
 from streamkeep.mirror.link import open_source
 from streamkeep.testing import Cluster
+from streamkeep_broker.kafka.handlers import metadata
 from tests.support.mirrors import running
 from tests.support.waiting import eventually
 
@@ -149,3 +150,17 @@ async def test_invalid_properties_are_named(clusters, properties, message):
     with pytest.raises(LinkFileError, match=message):
         async with open_source(config_of(clusters, "t", properties=properties)):
             pass
+
+
+async def test_a_kafka_that_lists_no_broker_is_unavailable_and_has_not_lost_its_groups(clusters, monkeypatch):
+    """So answers a broker that was fenced for being slow. librdkafka's `describe_cluster` aborts on that."""
+    async with open_source(config_of(clusters, "t")) as source:
+        before = await source.describe()
+        assert await source.share_groups() == []
+        with monkeypatch.context() as fenced:
+            fenced.setattr(metadata, "endpoints", lambda *_: {})
+            with pytest.raises(errors.UnavailableError, match="no broker is listed"):
+                await source.share_groups()
+            with pytest.raises(errors.UnavailableError):
+                await source.take_point([])
+        assert (await eventually(source.describe)).cluster_id == before.cluster_id != ""

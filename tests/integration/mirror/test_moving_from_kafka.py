@@ -25,7 +25,6 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.records import Codec
 from streamkeep_common.seams.real.clock import RealClock
 from tests.bench.peers.kafka import Kafka
-from tests.support.cli.program import Streamctl
 from tests.support.kafka.java import KAFKA, QUICK_START
 from tests.support.mirrors import caught_up, running
 from tests.support.waiting import DEADLINE_S, eventually
@@ -218,6 +217,7 @@ async def test_a_drill_proves_a_copy_and_fails_while_the_link_is_down(
         await caught_up(config)
         report = await admin.drill(config)
     assert (report.findings, report.compared_partitions) == ([], 1)
+    assert "Describe on the cluster" not in " ".join(report.warnings)
     assert read(destination.kafka_bootstrap, "proved") == read(source, "proved")
     monkeypatch.setattr(from_kafka, "MAX_LAG_S", 0.1)
     write(source, "proved", [b"late"])
@@ -245,17 +245,6 @@ async def test_a_record_that_kafka_has_replaced_stops_the_partition_and_blocks_t
 
     async with running(config):
         await eventually(has_stopped)
-
-
-async def test_the_drill_command_accepts_kafka(link, source, destination, tmp_path):
-    config, file = link("drilled"), tmp_path / "link.toml"
-    ends = f'source = "kafka://{source}"\ndestination = "{destination.bootstrap}"'
-    file.write_text(f'name = "drilled"\n{ends}\ntopics = ["drilled"]\ngroups = []')
-    write(source, "drilled", [b"x"])
-    async with running(config):
-        await caught_up(config)
-        drill = await asyncio.to_thread(Streamctl(tmp_path), "mirror", "drill", str(file), "-o", "json")
-    assert (drill.json["findings"], drill.json["compared_partitions"]) == ([], 1)
 
 
 @pytest.mark.skipif("REAL_KAFKA" not in os.environ, reason="it slows down the process of a real Kafka")

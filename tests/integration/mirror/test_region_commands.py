@@ -30,14 +30,15 @@ def clusters():
         yield east, west
 
 
-async def link_file(clusters, folder, name):
+async def link_file(clusters, folder, name, *, from_kafka=False):
     """Create the topic `name`, and return the file and the settings of a link of that name for it."""
     east, west = clusters
     async with Admin(east.bootstrap) as admin:
         await admin.create_topic(name, partitions=1)
     file = folder / "link.toml"
+    source = f"kafka://{east.kafka_bootstrap}" if from_kafka else east.bootstrap
     file.write_text(
-        f'name = "{name}"\nsource = "{east.bootstrap}"\ndestination = "{west.bootstrap}"\ntopics = ["{name}"]'
+        f'name = "{name}"\nsource = "{source}"\ndestination = "{west.bootstrap}"\ntopics = ["{name}"]'
     )
     return str(file), LinkConfig.load(file)
 
@@ -129,3 +130,12 @@ async def test_a_link_from_kafka_starts_at_a_time_and_skips_only_the_record_that
         (1, b"before"),
         (3, b"after"),
     ]
+
+
+async def test_the_drill_command_compares_with_kafka(clusters, tmp_path):
+    file, config = await link_file(clusters, tmp_path, "drilled", from_kafka=True)
+    async with running(config):
+        await caught_up(config)
+        drill = await asyncio.to_thread(Streamctl(tmp_path).process, "mirror", "drill", file, "-o", "json")
+    assert (drill.json["findings"], drill.json["compared_partitions"]) == ([], 1)
+    assert not list(faults(drill.json, SHAPES["mirror drill"]))

@@ -28,6 +28,7 @@ from streamkeep_common.errors import (
     UnavailableError,
     UnknownTopicError,
 )
+from streamkeep_common.topics import OFFSETS_TOPIC
 
 K = TypeVar("K")
 
@@ -94,6 +95,7 @@ class KafkaAdmin:
 
     def __init__(self, endpoint: Endpoint) -> None:
         self._connection_error: KafkaError | None = None
+        self._any_topic = OFFSETS_TOPIC
         properties: dict[str, Any] = {**client_properties(endpoint), "error_cb": self._on_error}
         try:
             self._client = AdminClient(properties)
@@ -101,13 +103,15 @@ class KafkaAdmin:
             raise invalid_properties(error) from None
 
     async def cluster_id(self) -> str:
-        cluster = await self._result(self._client.describe_cluster(request_timeout=_REACH_TIMEOUT_S))
-        return str(cluster.cluster_id or "")
-
-    async def sees_all_groups(self) -> bool:
-        """Return whether Kafka lists every group, rather than only those that the link may describe."""
-        future = self._client.describe_cluster(include_authorized_operations=True, request_timeout=TIMEOUT_S)
-        return AclOperation.DESCRIBE in ((await self._result(future)).authorized_operations or ())
+        """Ask for any one topic, and return the cluster id of that answer."""
+        # `describe_cluster` aborts the process if Kafka lists no broker, as when all of them are fenced.
+        asked = kafka.TopicCollection([self._any_topic])
+        futures = self._client.describe_topics(asked, request_timeout=_REACH_TIMEOUT_S)
+        await self._results(futures, skip=(UnknownTopicError, AuthorizationFailedError))
+        try:
+            return str(self._client.cluster_id(timeout=0))
+        except KafkaException as error:
+            raise self._failure(error) from None
 
     async def topic_names(self) -> list[str]:
         listing = asyncio.to_thread(self._client.list_topics, timeout=TIMEOUT_S)
@@ -124,6 +128,7 @@ class KafkaAdmin:
             kafka.TopicCollection(list(names)), include_authorized_operations=True, request_timeout=TIMEOUT_S
         )
         found = await self._results(futures, skip=(UnknownTopicError,))
+        self._any_topic = next(iter(found), self._any_topic)
         return {
             name: KafkaTopic(_id_bytes(each.topic_id), len(each.partitions), _problem_of(each))
             for name, each in found.items()

@@ -35,6 +35,8 @@ _GRACE_POLLS = 30
 """How long an interrupted call may continue. kafka-python leaks a socket that is closed while it connects."""
 _MAX_RESPONSE_BYTES = 128 * MIB
 _LOOKUPS = 2
+_DESCRIBE = 8
+"""The number of that ACL operation."""
 _IDLE_STATES = ("Empty", "Dead")
 
 # The link reports each failure once, in its own log and status.
@@ -80,13 +82,21 @@ class KafkaRequests:
         """Return all groups that the link's principal may see."""
         groups = {}
         with self._connected():
-            for broker in self._metadata([]).brokers:
+            if not (brokers := self._metadata([]).brokers):
+                raise errors.BrokerNotAvailableError("no broker is listed")
+            for broker in brokers:
                 response = self._call(broker.node_id, ListGroupsRequest(states_filter=[], types_filter=[]))
                 _check(response.error_code)
                 for each in response.groups:
                     is_active = each.group_state not in _IDLE_STATES
                     groups[each.group_id] = KafkaGroup(is_active, each.protocol_type == "share")
         return groups
+
+    def may_describe_cluster(self) -> bool:
+        """Return whether the link's principal has Describe on the cluster."""
+        with self._connected():
+            request = MetadataRequest(topics=[], include_cluster_authorized_operations=True, max_version=10)
+            return _DESCRIBE in (self._call(None, request).authorized_operations or ())
 
     def group_offsets(self, groups: Collection[str]) -> GroupOffsets:
         """Return the committed offsets of these groups."""

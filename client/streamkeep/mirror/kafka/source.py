@@ -112,7 +112,7 @@ class KafkaSource:
 
     async def sees_all_groups(self) -> bool:
         """Return whether Kafka lists every group, rather than only those that the link may describe."""
-        return await self._admin.sees_all_groups()
+        return await self._request(self._requests.may_describe_cluster)
 
     def comparer(self, destination: Client) -> Comparer:
         """Return an object that compares this cluster's partitions with their mirrors."""
