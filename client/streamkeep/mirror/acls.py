@@ -22,16 +22,16 @@ class KnownAcls(NamedTuple):
 
     added: frozenset[Acl]
     shared: frozenset[Acl]
+    extra: frozenset[Acl] = frozenset()
 
     @classmethod
     def of(cls, stored: CopiedAcls) -> KnownAcls:
-        return cls(
-            frozenset(map(acl_from_record, stored.acls)), frozenset(map(acl_from_record, stored.shared))
-        )
+        sets = (stored.acls, stored.shared, stored.extra)
+        return cls(*(frozenset(map(acl_from_record, each)) for each in sets))
 
     def stored(self) -> CopiedAcls:
-        added, shared = (map(acl_to_record, sorted(each)) for each in self)
-        return CopiedAcls(acls=added, shared=shared)
+        added, shared, extra = (map(acl_to_record, sorted(each)) for each in self)
+        return CopiedAcls(acls=added, shared=shared, extra=extra)
 
 
 def handed_over(live: KnownAcls, demoted: KnownAcls, in_both: Iterable[Acl]) -> KnownAcls:
@@ -80,7 +80,8 @@ class AclCopier:
         self._read_ms = asked_ms if max(len(to_add), len(to_remove)) <= ACLS_AT_A_TIME else 0
         added, in_both = self._known.added.union(self._to_add), planning.acls_of_link(self._config, theirs)
         # A shared rule that the source revokes is remembered, so that a failback can name it.
-        self._known = KnownAcls(added, self._known.shared.union(in_both).intersection(ours) - added)
+        shared = self._known.shared.union(in_both).intersection(ours) - added
+        self._known = KnownAcls(added, shared, planning.acls_of_link(self._config, ours) - in_both - added)
 
     async def apply(self) -> None:
         """Make the changes that `read` has found."""

@@ -467,6 +467,7 @@ class CopiedAcls(_message.Message):
 
     ACLS_FIELD_NUMBER: _builtins.int
     SHARED_FIELD_NUMBER: _builtins.int
+    EXTRA_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def acls(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.AclRecord]:
         """Those that the link has added, or that both clusters had before the link's direction was reversed. Sorted."""
@@ -475,15 +476,20 @@ class CopiedAcls(_message.Message):
     def shared(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.AclRecord]:
         """Those that the link has found in both clusters without having added them. Sorted."""
 
+    @_builtins.property
+    def extra(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.AclRecord]:
+        """The destination's rules for the link's topics and groups that the source lacks and the link leaves alone. Sorted."""
+
     def __init__(
         self,
         *,
         acls: _abc.Iterable[_metadata_pb2.AclRecord] | None = ...,
         shared: _abc.Iterable[_metadata_pb2.AclRecord] | None = ...,
+        extra: _abc.Iterable[_metadata_pb2.AclRecord] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "shared", b"shared"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acls", b"acls", "extra", b"extra", "shared", b"shared"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

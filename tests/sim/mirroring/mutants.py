@@ -104,22 +104,22 @@ def skip_from_the_branch():
 _OF_VERDICTS = tuple(
     Mutant(name, mistake, break_it, before_the_oracle, first_seed)
     for name, mistake, break_it, first_seed in (
-        ("mirror-void-lag", "the lag counts a restore point that a cut has voided", trust_a_voided_point, 0),
+        ("mirror-void-lag", "the lag counts a restore point that a cut has voided", trust_a_voided_point, 5),
         (
             "mirror-silent-recopy",
             "a failback hides that the link may empty a mirror",
             conceal_a_second_copy,
-            0,
+            21,
         ),
         (
             "mirror-late-refusal",
             "a switchover freezes the source before it refuses",
             freeze_before_checking,
-            0,
+            45,
         ),
-        ("mirror-acl-returns", "the reversed link keeps a revoked rule", keep_acls_to_one_direction, 0),
-        ("mirror-group-rewound", "the link rewinds a group that has moved", rewind_moved_groups, 0),
-        ("mirror-offsets-reused", "every failover skips from its own branch", skip_from_the_branch, 0),
+        ("mirror-acl-returns", "the reversed link keeps a revoked rule", keep_acls_to_one_direction, 45),
+        ("mirror-group-rewound", "the link rewinds a group that has moved", rewind_moved_groups, 1),
+        ("mirror-offsets-reused", "every failover skips from its own branch", skip_from_the_branch, 20),
     )
 )
 

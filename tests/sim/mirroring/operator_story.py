@@ -124,6 +124,7 @@ class Operator:
     def __init__(self, regions):
         self.regions, self.note = regions, regions.simulation.note
         self.rng = regions.simulation.rng("operator")
+        self.table_rng = regions.simulation.rng("table")
         self.live, self.spare = regions.east, regions.west
         self.config = replace(regions.config("*", name="dr"), exclude_topics=("local",), acls=True)
         self.oracle = oracle.Oracle(self.now_s)
@@ -276,10 +277,10 @@ class Operator:
             if self.rng.random() < 0.5:
                 await self.fail_over_and_back()
 
-    async def fail_over(self, **options):
+    async def fail_over(self, uncopied=oracle.TOPICS, **options):
         """Promote the spare cluster, and return the writes that only the old live cluster has."""
         await self.stop_link()
-        await self.clients.write()
+        await self.clients.write(uncopied)
         report = await self.command(fail_over, self.config, **options)
         found = await look(self.spare)
         state = self.oracle.check_failover(report, found, await look(self.live))
@@ -297,12 +298,16 @@ class Operator:
         self.oracle.check_saved(report, lost, {value for (values,) in saved for value in values}, old)
         if any(each.expired_offsets for each in report.partitions):
             self.note("records expired")
+        if lost_grants := [each for each in RULES if warns(report, "never copied", str(each))]:
+            await self.spare.admin.remove_acls(lost_grants)
         return report
 
     async def fail_over_and_back(self, **options):
-        lost = await self.fail_over(**options)
+        # Only a table without uncopied records survives a late failback, so that the link can empty it.
+        spares_table = self.table_rng.random() < 0.3
+        lost = await self.fail_over((ORDERS, EVENTS, JOBS) if spares_table else oracle.TOPICS, **options)
         await self.clients.act(2)
-        if self.rng.random() < 0.5:
+        if spares_table or self.rng.random() < 0.5:
             await self.outage()
         if self.rng.random() < 0.3:
             await self.must_refuse(failback, self.config)

@@ -147,13 +147,28 @@ async def test_a_failback_names_a_revocation_that_the_link_never_copied(regions)
 
 
 @in_two_regions
-async def test_a_failback_names_a_revoked_rule_that_the_destination_had_before_the_link(regions):
+async def test_failover_and_failback_name_a_revoked_rule_that_the_destination_had_before_the_link(regions):
     config, _ = await with_rule(regions, regions.east, regions.west)
     await regions.east.admin.remove_acls([RULE])
     await regions.sleep(FOLLOWS_S)
-    await regions.operate(fail_over, config)
+    (warning,) = (await regions.operate(fail_over, config)).warnings
+    assert warning.endswith(f"until you remove them: {RULE}")
     (warning,) = (await regions.operate(failback, config, dry_run=True)).warnings
     assert warning.endswith(f"remove those that were revoked: {RULE}")
+
+
+@in_two_regions
+async def test_a_grant_that_a_failover_has_lost_is_named_by_the_failback_and_by_the_next_failover(regions):
+    config, link = await with_rule(regions)
+    await regions.stop_link(link)
+    await regions.east.admin.add_acls([RULE])
+    await regions.operate(fail_over, config)
+    (warning,) = (await regions.operate(failback, config)).warnings
+    assert warning.startswith("these ACLs were never copied") and warning.endswith(str(RULE))
+    await regions.run_link(config.reversed())
+    await regions.sleep(FOLLOWS_S)
+    (warning,) = (await regions.operate(fail_over, config.reversed(), dry_run=True)).warnings
+    assert warning.endswith(f"until you remove them: {RULE}")
 
 
 @in_two_regions

@@ -226,6 +226,7 @@ class Demotion:
         known = handed_over(KnownAcls.of(theirs.acls), KnownAcls.of(ours.acls), old & live)
         revoked = (live - old) & frozenset().union(*KnownAcls.of(theirs.acls))
         self._report.warnings += losses.revoked_acls_warnings(revoked, str(self._config.destination))
+        self._report.warnings += losses.uncopied_acls_warnings(old - known.added, str(self._config.source))
         return {ACLS: known.stored()}
 
     async def _used_offsets(

@@ -15,7 +15,7 @@ from streamkeep.mirror.points import left_out, voided_partitions
 from streamkeep.mirror.state import LinkState
 from streamkeep.mirror.status import hidden_groups_errors
 from streamkeep.topic_partition import TopicPartition
-from streamkeep_common.image.access import Acl
+from streamkeep_common.image.access import Acl, acl_from_record
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -46,6 +46,11 @@ def failover_warnings(
     yield from _point_warnings(state, mirrors, stale)
     yield from left_out_warnings(state, mirrors)
     yield from (f"the link says: {each}" for each in hidden_groups_errors(state, mirrors))
+    if state.status.HasField("acls_ms") and (extra := list(map(acl_from_record, state.acls.extra))):
+        yield (
+            "only the destination has these ACLs, which the source has revoked or never had; they are in "
+            f"force until you remove them: {listed(extra)}"
+        )
     if _CONNECT_OFFSETS in names:
         yield (
             "connectors resume at the restore point. A PostgreSQL source that had read further stops, and "
@@ -77,7 +82,8 @@ def _point_warnings(state: LinkState, mirrors: Sequence[TopicInfo], stale: Colle
         TopicPartition(each.name, at) for each, point in points for at in voided_partitions(point, each)
     ]:
         yield f"the link had cut or emptied {listed(cut)}, so records of any age may be missing there"
-    if state.status.HasField("acls_ms") and state.status.acls_ms < newest_ms - ACLS_BEHIND_MS:
+    is_behind = state.status.HasField("acls_ms") and state.status.acls_ms < newest_ms - ACLS_BEHIND_MS
+    if is_behind or (state.acls.acls and not points):
         yield "the link had not copied the latest ACLs, so rules that the source had revoked may be in force"
 
 
@@ -140,4 +146,13 @@ def revoked_acls_warnings(acls: Collection[Acl], live: str) -> Iterator[str]:
         yield (
             f"only {live} has these ACLs, and the link from there will copy them; remove those that were "
             f"revoked: {listed(acls)}"
+        )
+
+
+def uncopied_acls_warnings(acls: Collection[Acl], demoted: str) -> Iterator[str]:
+    """Yield a warning about rules that only the cluster named `demoted` has, and that no link will remove."""
+    if acls:
+        yield (
+            f"these ACLs were never copied from {demoted}, and stay there; grant them in the live cluster "
+            f"too, or remove them: {listed(acls)}"
         )
