@@ -82,7 +82,7 @@ def restore(
 
 
 def _show(invocation: Invocation, log: Salvage, copy: _Copy) -> None:
-    data = {
+    data: dict[str, str | int] = {
         "topic": copy.topic,
         "partition": copy.partition,
         "records": copy.records,
