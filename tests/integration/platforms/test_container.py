@@ -15,7 +15,7 @@ pytestmark = pytest.mark.process
 
 
 def test_one_container_serves_every_kind_of_client_through_published_ports(tmp_path):
-    probe = ["unshare", "--net", "ip", "link", "add", "a", "type", "veth", "peer", "name", "b"]
+    probe = ["unshare", "--net", "ip", "link", "add", "one", "type", "veth", "peer", "name", "two"]
     if not shutil.which("nsenter") or subprocess.run(probe, capture_output=True, check=False).returncode:
         pytest.skip("needs root, to create network namespaces")
     environment = Streamctl(tmp_path).environment | image_environment()
