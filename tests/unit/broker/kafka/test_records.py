@@ -575,12 +575,13 @@ async def test_a_consumer_that_reads_does_not_wait_for_each_stalled_one(
         stalled.writer.set_reading(False)
         for _ in range(requests):
             stalled.send(FETCH_BY_NAME, request)
-    await world.sleep(1)
-    await produce(client, "t", batch)
+        await world.sleep(fetch_module.MEMORY_POLL_S / 40)  # They must not all look for memory at once.
+    if is_caught_up:
+        await produce(client, "t", batch)
     await world.sleep(1)
 
     assert len(await poll(client, 0, within_s=2 * STALLED_S)) == 1
-    assert len(await poll(client, 1, within_s=1)) == 1
+    assert len(await poll(client, 0, within_s=1)) == 1
 
 
 @simulated(brokers=1, coordinators=1, broker_settings={"max_in_flight_bytes": str(16 * MIB)})
