@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from streamkeep.client import Client
 from streamkeep.groups.offsets import fetch_offsets
-from streamkeep.offsets import OffsetQuestion, list_offsets
+from streamkeep.offsets import Isolation, OffsetQuestion, list_offsets
 from streamkeep.routing import Host, find_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
@@ -69,7 +69,7 @@ async def is_empty(client: Client, queue: str, partitions: list[TopicPartition])
     committed = (await fetch_offsets(client, {queue: ()}, timeout_s=client.request_timeout_s))[queue]
     if isinstance(committed, StreamkeepError):
         raise committed
-    ends = await _offsets(client, partitions, "latest")
+    ends = await _offsets(client, partitions, "latest", "read_uncommitted")  # also behind open transactions
     return all(
         each in committed and committed[each].offset >= end.offset
         for each, end in zip(partitions, ends, strict=True)
@@ -110,12 +110,13 @@ async def dead_letter_end(client: Client, queue: str, until: int | None) -> Dead
 
 
 async def _offsets(
-    client: Client, partitions: list[TopicPartition], question: OffsetQuestion
+    client: Client,
+    partitions: list[TopicPartition],
+    question: OffsetQuestion,
+    isolation: Isolation = "read_committed",
 ) -> list[ListedOffset]:
     questions = dict.fromkeys(partitions, question)
-    found = await list_offsets(
-        client, questions, timeout_s=client.request_timeout_s, isolation="read_committed"
-    )
+    found = await list_offsets(client, questions, timeout_s=client.request_timeout_s, isolation=isolation)
     offsets = []
     for each in partitions:
         if isinstance(outcome := found[each], StreamkeepError):

@@ -6,7 +6,7 @@ import os
 import pytest
 
 from streamkeep import Consumer, Producer, QueueConsumer, Reject
-from streamkeep.admin.queues import alter_queue
+from streamkeep.admin.queues import alter_queue, is_empty
 from streamkeep.errors import (
     GroupNotEmptyError,
     InconsistentGroupProtocolError,
@@ -15,6 +15,7 @@ from streamkeep.errors import (
     StreamkeepError,
 )
 from streamkeep.queues import demand, member
+from streamkeep.topic_partition import TopicPartition
 from streamkeep_broker.groups.queues import hosted, links
 from streamkeep_broker.groups.queues.letters import Letters
 from streamkeep_broker.groups.queues.state import WAITING, Cursor, Header, Range, encode
@@ -252,6 +253,20 @@ def test_a_description_says_why_jobs_will_not_be_delivered():
             info = await world.described(lambda info: info.backlog == 6)
         assert info.undecided == 6
         assert "retention_ms" in info.problems[0]
+
+    on_cluster(story)
+
+
+def test_a_queue_is_not_empty_while_a_job_waits_behind_an_open_transaction():
+    async def story(world):
+        partitions = [TopicPartition("t", 0)]
+        await world.admin.create_queue("q", "t")
+        await asyncio.sleep(3)
+        assert await is_empty(world.client, "q", partitions)
+        async with Producer(world.client, transactional_id="p") as slow, slow.transaction() as transaction:
+            await transaction.send_and_wait("t", b"undecided")
+            await world.send([b"job"])
+            assert not await is_empty(world.client, "q", partitions)
 
     on_cluster(story)
 
