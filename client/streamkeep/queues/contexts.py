@@ -15,7 +15,7 @@ T = TypeVar("T")
 @types.coroutine
 def in_context(context: Context, work: Awaitable[T]) -> Generator[Any, Any, T]:
     """Await `work` in the current task, but run each of its steps in `context`."""
-    steps = work.__await__()
+    steps: Any = work if type(work) is types.CoroutineType else work.__await__()
     step: Callable[[Any], Any] = steps.send
     given: Any = None
     while True:

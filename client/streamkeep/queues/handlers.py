@@ -201,20 +201,20 @@ class HandlerPool:
 
     async def _work(self, slot: _Slot) -> None:
         member, monotonic, child = self._member, self._member.client.clock.monotonic, slot.child
-        while not (self._is_cancelling or member.stopped.is_set()):
+        while not self._is_cancelling:
             if slot.abandoned is not None and slot.thread.call is not None:
                 await asyncio.shield(slot.thread.call)
                 self._free(slot, slot.abandoned)
             if (now_s := monotonic()) - self._yielded_s > YIELD_S:
                 await asyncio.sleep(0)
                 self._yielded_s = now_s = monotonic()
-            if child is not None and not child.is_ready:
+            if child is not None and not (child.is_ready or member.stopped.is_set()):
                 await child.replace()
             elif (job := member.next_job(now_s)) is not None:
                 await self._handle(slot, job)
                 del job  # An idle slot must not keep its last job in memory.
-            else:
-                await member.wait_for_jobs()
+            elif not await member.wait_for_jobs():  # A member that has stopped has no jobs to start.
+                return
 
     def _free(self, slot: _Slot, job: AnyJob | None) -> None:
         slot.abandoned, slot.deadline_s, slot.thread.call = None, inf, None
@@ -223,7 +223,6 @@ class HandlerPool:
 
     async def _handle(self, slot: _Slot, job: AnyJob) -> None:
         slot.job, state, context = job, state_of(job), self._context.copy()
-        state.start()
         try:
             try:
                 if not self._is_direct:

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import get_args
 
 from streamkeep.admin.admin import Admin
 from streamkeep.admin.queues import earlier_letters
@@ -106,9 +107,9 @@ class QueueMember:
         self._demand = Demand(client.clock.monotonic())
         self._held: dict[AnyJob, None] = {}
         self._unstarted: deque[AnyJob] = deque()
-        self._lingering: set[AnyJob] = set()
-        """The jobs that the worker no longer holds, but whose handlers still occupy a slot."""
-        self._outcomes: Counter[Status] = Counter()
+        self._running: set[AnyJob] = set()
+        """The jobs whose handlers occupy a slot, whether or not the worker still holds them."""
+        self._outcomes: dict[Status, int] = dict.fromkeys(get_args(Status), 0)
         self._letters: dict[AnyJob, asyncio.Task[None]] = {}
         self._undecoded: dict[asyncio.Task[None], list[AnyJob]] = {}
         """The jobs whose schemas are still being fetched, keyed by the task that fetches them."""
@@ -140,7 +141,7 @@ class QueueMember:
     def metrics(self) -> QueueMetrics:
         outcomes = ("acknowledged", "retried", "postponed", "released", "dead", "lost")
         return QueueMetrics(
-            received=len(self._held) + self._outcomes.total(),
+            received=len(self._held) + sum(self._outcomes.values()),
             held=len(self._held),
             unstarted=len(self._unstarted),
             unstarted_bytes=self._waiting_bytes(),
@@ -252,9 +253,8 @@ class QueueMember:
 
     def handler_ended(self, job: AnyJob) -> None:
         """Note that nothing runs for this job any more, so its slot can take another."""
-        state_of(job).end()
-        if self._lingering and job in self._lingering:
-            self._lingering.remove(job)
+        self._running.discard(job)
+        if job not in self._held:
             self._session.wake()
 
     def ask_for(self, capacity: int, *, prefetches: bool = False) -> None:
@@ -267,8 +267,14 @@ class QueueMember:
         self._session.wake()
 
     def next_job(self, now_s: float) -> AnyJob | None:
-        """Return the next job to start, or None if there is none or the member's session may have expired."""
-        return self._unstarted.popleft() if self._unstarted and now_s < self._expires_s else None
+        """Return the next job to start, or None if there is none or the member's session may have expired.
+
+        The job occupies a slot until `handler_ended` is called.
+        """
+        if not self._unstarted or now_s >= self._expires_s:
+            return None
+        self._running.add(job := self._unstarted.popleft())
+        return job
 
     async def wait_for_jobs(self) -> bool:
         """Wait until a job is ready to be started. Returns False if the worker has stopped."""
@@ -366,8 +372,6 @@ class QueueMember:
         state.move(status)
         del self._held[job]
         self._outcomes[status] += 1
-        if state.is_running:
-            self._lingering.add(job)
         return state.lease
 
     def _bury(self, job: AnyJob, cause: Cause, error: BaseException) -> None:
@@ -493,7 +497,7 @@ class QueueMember:
 
     def _limits(self) -> queues_pb2.QueueRequest:
         wanted = 0 if self.stopped.is_set() else self._demand.capacity
-        free = wanted - len(self._lingering)
+        free = wanted - len(self._running.difference(self._held))
         # A worker without a free slot keeps a capacity, so that the broker expects it to take jobs again.
         return queues_pb2.QueueRequest(
             capacity=max(free, min(wanted, 1)),

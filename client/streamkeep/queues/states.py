@@ -30,29 +30,22 @@ class JobState(Generic[L, R]):
     """What a worker knows about one delivery of a job. Only its methods change it.
 
     status          changes along TRANSITIONS.
-    is_running      a handler, or work that it returned, occupies a slot, whatever the status.
     is_interrupted  the handler was told to stop, so its result is ignored.
     verdict         the outcome that the handler has asked for, if any.
     """
 
-    __slots__ = ("is_interrupted", "is_running", "lease", "status", "verdict")
+    __slots__ = ("is_interrupted", "lease", "status", "verdict")
 
     def __init__(self, lease: L) -> None:
         self.lease = lease
         self.status: Status = "leased"
-        self.is_running = self.is_interrupted = False
+        self.is_interrupted = False
         self.verdict: R | None = None
 
     def move(self, status: Status) -> None:
         if status not in TRANSITIONS.get(self.status, ()):
             raise AssertionError(f"a job that is {self.status} cannot become {status}")
         self.status = status
-
-    def start(self) -> None:
-        self.is_running = True
-
-    def end(self) -> None:
-        self.is_running = False
 
     def interrupt(self) -> None:
         self.is_interrupted = True
