@@ -196,13 +196,20 @@ def test_a_handler_that_ends_its_workers_process_loses_only_its_own_job(stage, k
 
 
 def test_a_broken_pool_ends_the_run_and_blames_no_job_that_ran_beside_others(stage):
+    def submit(job):
+        if job.offset:  # A job that overtook the first one would succeed.
+            handlers.may_end.wait(TIMEOUT_S)
+        future = pool.submit(handlers.plain, job)
+        handlers.may_end.set()
+        return future
+
     stage.send([b"killed for memory", b"return", b"return"])
     with (
         ProcessPoolExecutor(1, mp_context=SPAWN) as pool,
         stage.consumer(close_timeout_ms=60_000) as queue,
         pytest.raises(BrokenExecutor),
     ):
-        queue.run(lambda job: pool.submit(handlers.plain, job), concurrency=3)
+        queue.run(submit, concurrency=3)
     wait_until(lambda: stage.describe().waiting == 3)
     assert (stage.describe().oldest.losses, stage.describe().dead) == (1, 0)
 
