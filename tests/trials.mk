@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster growth
+	mirror disaster growth registry-differential
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -87,6 +87,9 @@ connect-playground: setup ## A shell with PostgreSQL and an S3 server, for docs/
 
 kafka-differential: setup ## One client script against Kafka and Streamkeep, with the responses compared
 	$(BIN)/python -m tests.ecosystem.differential
+
+registry-differential: setup ## The schema registry beside Apicurio, schema import, and Confluent's serializers (SEEDS, FROM)
+	$(BIN)/python -m tests.ecosystem.registry --seeds $(or $(SEEDS),120) --from $(or $(FROM),0)
 
 kafka-transactions: setup ## Kafka's and librdkafka's transactional copiers through kills, and zombies (ROUNDS)
 	$(BIN)/python -m tests.ecosystem.transactions --rounds $(or $(ROUNDS),2)

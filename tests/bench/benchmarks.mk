@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-mirror bench-scale
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-mirror bench-scale bench-registry
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -54,6 +54,9 @@ bench-tables: setup ## SQL on topics: CPU beside a json.loads loop, pushdown, an
 
 bench-console: setup ## The console's response times and memory with 1,000 topics and 200 groups
 	$(BIN)/python -m tests.bench.console
+
+bench-registry: setup ## The schema registry's lookups, memory and start beside Apicurio; needs java and mvn (SCHEMAS)
+	$(BIN)/python -m tests.bench.registry $(if $(SCHEMAS),--schemas $(SCHEMAS))
 
 bench-metadata: setup ## The metadata state machine with 10,000 and 200,000 partitions
 	$(BIN)/python -m tests.bench.metadata_scale
