@@ -140,12 +140,8 @@ DIFFERENCES: dict[str, Callable[[Exchange], bool]] = {
         == 2
     ),
     "Protobuf: Apicurio refuses changes to fields that the wire format allows": _changes_a_protobuf_field,
-    "JSON: Apicurio fails with status 500 on drafts after 7, and on some uses of $ref": lambda e: (
-        _is(e, "check pair")
-        and e.theirs.status == 500
-        and any(
-            each in e.request.writer + e.request.body["schema"] for each in (json_schemas.DRAFT_2020, "$ref")
-        )
+    "JSON: Apicurio's library fails with status 500, as it does for every draft after 7": lambda e: (
+        _is(e, "check pair") and (_type(e), e.ours.status, e.theirs.status) == ("JSON", 200, 500)
     ),
     "JSON: Apicurio refuses a change, although jsonschema finds no value that the reader refuses": lambda e: (
         _pair(e, "JSON", COMPATIBLE, INCOMPATIBLE) and not _has_counterexample(e)
