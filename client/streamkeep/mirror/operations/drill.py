@@ -145,13 +145,11 @@ async def _compare(
             report.lag_ms = _ms_since(source, began_s)
         except MirrorOperationError as error:
             report.findings.append(error.message)
-    report.findings += hidden_groups_errors(stored.state, mirrors)
-    report.warnings += losses.left_out_warnings(stored.state, mirrors)
     async with aclosing(ClusterSource(source, config)) as reading:
         topics = [source_topic(each) for each in originals]
         findings, warnings = await comparison.group_problems(config, reading, destination, topics)
-    report.findings += findings
-    report.warnings += warnings
+    report.findings += [*hidden_groups_errors(stored.state, mirrors), *findings]
+    report.warnings += [*losses.left_out_warnings(stored.state, mirrors), *warnings]
     partitions = plans.partitions_in(mirrors)
 
     async def matches(each: TopicPartition) -> bool | None:

@@ -88,10 +88,7 @@ async def failback(
         )
         if keep_source:
             pairs, report = plans.plan_keeping_source(old, promoted)
-            if pairs:
-                await _keep_source(
-                    config, source, destination, pairs, report, dry_run=dry_run, progress=progress
-                )
+            await _keep_source(config, source, destination, pairs, report, dry_run=dry_run, progress=progress)
             return report
         pairs, report = plans.plan_failback(old, promoted, is_whole_link=not topics)
         if pairs:
@@ -112,6 +109,8 @@ async def _keep_source(
     progress: Progress,
 ) -> None:
     """Rank the source's topics above the destination's, and then fail back in the opposite direction."""
+    if not pairs:
+        return
     promoted, kept = [each for each, _ in pairs], [each for _, each in pairs]
     await check_may_change(destination, promoted, config.name)
     if not dry_run:
