@@ -81,7 +81,8 @@ class AclCopier:
         added, in_both = self._known.added.union(self._to_add), planning.acls_of_link(self._config, theirs)
         # A shared rule that the source revokes is remembered, so that a failback can name it.
         shared = self._known.shared.union(in_both).intersection(ours) - added
-        self._known = KnownAcls(added, shared, planning.acls_of_link(self._config, ours) - in_both - added)
+        extra = frozenset(planning.acls_of_link(self._config, ours) - in_both - added)
+        self._known = KnownAcls(added, shared, extra)
 
     async def apply(self) -> None:
         """Make the changes that `read` has found."""
