@@ -16,6 +16,7 @@ from tests.sim.queues import story as queues_story
 from tests.sim.quorum import report as quorum_report
 from tests.sim.quorum import story as quorum_story
 from tests.sim.recovery import full_disks, restores
+from tests.sim.registry import story as registry_story
 from tests.sim.replication import report as replication_report
 from tests.sim.replication import story as replication_story
 from tests.sim.seed_run import Result, SeedFailedError
@@ -42,6 +43,7 @@ WORLDS = {
     "queue-programs": SimulatedWorld(queues_story.run_programs_seed, queues_story.PROGRAMS_REQUIRED),
     "queues": SimulatedWorld(queues_story.run_seed, queues_story.REQUIRED),
     "quorum": SimulatedWorld(quorum_story.run_seed, quorum_report.REQUIRED),
+    "registry": SimulatedWorld(registry_story.run_seed, registry_story.REQUIRED),
     "replication": SimulatedWorld(replication_story.run_seed, replication_report.REQUIRED),
     "restores": SimulatedWorld(restores.run_seed, restores.REQUIRED),
     "transactions": SimulatedWorld(transactions_story.run_seed, transactions_story.REQUIRED),

@@ -42,6 +42,7 @@ from tests.sim.programs import mutants as programs_mutants
 from tests.sim.queues import mutants as queues_mutants
 from tests.sim.quorum.story import run_seed
 from tests.sim.recovery import mutants as recovery_mutants
+from tests.sim.registry import mutants as registry_mutants
 from tests.sim.replication import mutants as replication_mutants
 from tests.sim.transactions import mutants as transactions_mutants
 
@@ -190,6 +191,7 @@ MUTANTS = (
     *programs_mutants.MUTANTS,
     *queues_mutants.MUTANTS,
     *recovery_mutants.MUTANTS,
+    *registry_mutants.MUTANTS,
 )
 
 

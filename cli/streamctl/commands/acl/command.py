@@ -29,12 +29,13 @@ if TYPE_CHECKING:
     from streamkeep import Acl, Admin
 
 _RULES_PER_REQUEST = 1_000
-_RESOURCE_OPTIONS = "--topic, --group, --transactional-id or --cluster"
+_RESOURCE_OPTIONS = "--topic, --group, --transactional-id, --subject or --cluster"
 
 
 def _resource_options(function: F) -> F:
     for option in (
         click.option("--cluster", is_flag=True, help="The cluster itself."),
+        click.option("--subject", multiple=True, metavar="NAME", help="A subject of the schema registry."),
         click.option("--transactional-id", multiple=True, metavar="ID", help="A transactional id."),
         click.option("--group", multiple=True, metavar="NAME", help="A consumer group."),
         click.option(
@@ -118,6 +119,8 @@ def add(invocation: Invocation, /, *, dry_run: bool, **selection: Any) -> None:
     from streamctl.connection import ask
 
     rules = _rules(**selection)
+    if selection["role"] and not selection["subject"]:
+        rules = ask(invocation, lambda cluster: _supported(cluster.admin, rules))
     added = ask(invocation, lambda cluster: cluster.admin.add_acls(rules, validate_only=dry_run))
     _show(invocation, rules)
     existing = f"; {len(rules) - len(added)} already existed" if len(added) < len(rules) else ""
@@ -139,6 +142,7 @@ def remove(
 
     If one of them does not exist, the others are removed and the exit code is 3.
     """
+    from streamctl.commands.acl.roles import concerns_registry
     from streamctl.connection import ask
 
     if everything and any(value and value != "*" for value in selection.values()):
@@ -156,6 +160,8 @@ def remove(
         ask(invocation, lambda cluster: _remove_all(cluster.admin, found, dry_run=dry_run))
         _show(invocation, found)
         note(f"{'Would remove' if dry_run else 'Removed'} {counted(len(found), 'rule')}.")
+    if selection["role"] and not selection["subject"]:  # An earlier version may have added the role.
+        named = [each for each in named if not concerns_registry(each)]
     missing = ", ".join(f"`{each}`" for each in named if each not in found)
     if missing or not found:
         message = f"there is no rule {missing or f'for {principal!r}'}; `streamctl acl list` shows the rules"
@@ -193,10 +199,21 @@ def check(invocation: Invocation, /, *, principal: str, operation: str, host: st
 
 
 def _names(
-    *, topic: Sequence[str], group: Sequence[str], transactional_id: Sequence[str], cluster: bool
+    *,
+    topic: Sequence[str],
+    group: Sequence[str],
+    transactional_id: Sequence[str],
+    subject: Sequence[str],
+    cluster: bool,
 ) -> dict[str, Sequence[str]]:
-    """Return the names given to --topic, --group, --transactional-id and --cluster, by ACL resource type."""
-    return {"topic": topic, "group": group, "transactional-id": transactional_id, "cluster": [""] * cluster}
+    """Return the names given to --topic and the other resource options, by ACL resource type."""
+    return {
+        "topic": topic,
+        "group": group,
+        "transactional-id": transactional_id,
+        "subject": subject,
+        "cluster": [""] * cluster,
+    }
 
 
 def _rules(
@@ -232,6 +249,17 @@ def _rules(
     if not rules:
         raise click.UsageError(f"give at least one {_RESOURCE_OPTIONS}")
     return list(dict.fromkeys(rules))
+
+
+async def _supported(admin: Admin, rules: list[Acl]) -> list[Acl]:
+    """Leave out a role's rules that allow subjects, if the cluster's feature level has none."""
+    from streamkeep_common.image import SUBJECT_ACLS_FEATURE_LEVEL
+
+    others = [each for each in rules if each.resource_type != "subject" or each.deny]
+    if others in ([], rules) or (await admin.describe_cluster()).feature_level >= SUBJECT_ACLS_FEATURE_LEVEL:
+        return rules
+    note(f"Left out the role's rules for subjects: they need feature level {SUBJECT_ACLS_FEATURE_LEVEL}.")
+    return others
 
 
 async def _remove_all(admin: Admin, rules: Sequence[Acl], *, dry_run: bool) -> None:

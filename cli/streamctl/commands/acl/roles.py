@@ -8,9 +8,17 @@ from pathlib import Path
 from typing import Any
 
 from streamctl.errors import did_you_mean
-from streamkeep_common.authorization.terms import CLUSTER, OPERATIONS
+from streamkeep_common.authorization.terms import (
+    CLUSTER,
+    MAX_RESOURCE_NAME,
+    OPERATIONS,
+    SUBJECT,
+    TOPIC,
+    WILDCARD,
+)
 from streamkeep_common.image.access import Acl
 from streamkeep_common.limits import MIB
+from streamkeep_common.topics import SCHEMAS_TOPIC
 
 _ROLES = Path(__file__).parents[2] / "data" / "roles"
 BUILT_IN = {path.stem: path for path in sorted(_ROLES.glob("*.toml"))}
@@ -23,6 +31,7 @@ _FIELDS = {
     "deny": bool,
     "host": str,
     "optional": bool,
+    "of_topics": bool,
 }
 
 
@@ -69,6 +78,8 @@ def _check(rule: Mapping[str, Any]) -> None:
             raise ValueError(f"'{key}' must be a {_FIELDS[key].__name__}, not {value!r}")
     if rule.get("resource") not in OPERATIONS or not rule.get("operations"):
         raise ValueError(f"each rule needs 'operations' and a 'resource' out of {', '.join(OPERATIONS)}")
+    if rule.get("of_topics") and (rule["resource"] != SUBJECT or "name" in rule):
+        raise ValueError("'of_topics' applies only to a rule for subjects that has no name")
 
 
 def _expand(
@@ -77,9 +88,11 @@ def _expand(
     kind = rule["resource"]
     is_fixed = "name" in rule or kind == CLUSTER
     chosen = [rule.get("name", "")] if is_fixed else names.get(kind, ())
+    is_prefix = rule.get("prefix", prefix and not is_fixed)
+    if rule.get("of_topics"):
+        chosen = [*chosen, *_subjects_of(names.get(TOPIC, ()), is_prefix=is_prefix)]
     if not chosen and not rule.get("optional"):
         raise ValueError(f"it needs --{kind}")
-    is_prefix = rule.get("prefix", prefix and not is_fixed)
     for name in chosen:
         for operation in rule["operations"]:
             yield Acl(
@@ -91,3 +104,15 @@ def _expand(
                 rule.get("deny", False),
                 rule.get("host", host),
             )
+
+
+def _subjects_of(topics: Sequence[str], *, is_prefix: bool) -> Iterator[str]:
+    """Yield the names of the subjects under which serializers register the schemas of these topics."""
+    for topic in topics:
+        subjects = [topic] if is_prefix or topic == WILDCARD else [f"{topic}-key", f"{topic}-value"]
+        yield from (each for each in subjects if len(each) <= MAX_RESOURCE_NAME)
+
+
+def concerns_registry(acl: Acl) -> bool:
+    """Return whether a role's rule is one that it did not have before there was a schema registry."""
+    return acl.resource_type == SUBJECT or acl.name == SCHEMAS_TOPIC

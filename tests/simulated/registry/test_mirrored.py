@@ -1,0 +1,69 @@
+"""The schema registry on mirrored clusters, and a few seeds of its world: make sim WORLD=registry."""
+
+import pytest
+
+from streamkeep import Acl
+from streamkeep.mirror import planning
+from streamkeep.mirror.operations.failback import failback
+from streamkeep.mirror.operations.switchover import switchover
+from tests.sim.regions import in_two_regions
+from tests.sim.registry import story
+from tests.sim.registry.process import RegistryProcess, avro
+from tests.simulated.mirror_operations.scenes import fail_over
+
+V1, V2, V3 = avro("R", "a"), avro("R", "b"), avro("R", "c")
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_an_id_never_has_two_meanings(seed):
+    assert story.run_seed(seed).counts["registered"]
+
+
+@in_two_regions
+async def test_a_mirror_serves_what_was_copied_and_takes_over_without_reusing_an_id(regions):
+    east, config = await RegistryProcess(regions.east.cluster, "east").start(), regions.config("shop.*")
+    await east.register("s", V1)
+    link = await regions.run_link(config)
+    rule = Acl("User:a", "read", "subject", "s")
+    assert planning.acls_of_link(config, [rule]) == {rule}
+    west = await RegistryProcess(regions.west.cluster, "west").start()
+    assert await west.get("/mode") == {"mode": "READONLY"}
+    assert await west.register("s", V1) == 1
+    assert await west.code("POST", "/subjects/s/versions", {"schema": V2}) == 42205
+    await regions.stop_link(link)
+    assert await east.register("s", V2) == 2
+    inner = await east.register("inner", avro("Inner"))
+    references = [{"name": "Inner", "subject": "inner", "version": 1}]
+    outer = await east.register("outer", avro("O", {"name": "i", "type": "Inner"}), references=references)
+    assert await west.code("GET", "/schemas/ids/2") == 50301
+
+    await regions.operate(fail_over, config)
+    assert await west.code("GET", "/schemas/ids/2") == 40403
+    newer = await west.register("s", V3)
+    assert newer >= 2**30
+
+    await regions.operate(failback, config)
+    await regions.run_link(config.reversed())
+    await regions.operate(switchover, config.reversed())
+    listed = [
+        (each["subject"], each["version"], each["id"], "deleted" in each)
+        for each in await east.get("/schemas?deleted=true")
+    ]
+    assert listed == [
+        ("inner", 1, inner, False),
+        ("outer", 1, outer, False),
+        ("s", 1, 1, False),
+        ("s", 2, newer, False),
+        ("s", 3, 2, True),
+    ]
+    assert await east.get("/schemas/ids/2") == {"schema": V2}
+
+
+@in_two_regions
+async def test_a_cluster_that_takes_over_without_the_topic_does_not_count_from_one(regions):
+    await regions.east.admin.create_topic("shop.orders")
+    config = regions.config("shop.*")
+    await regions.stop_link(await regions.run_link(config))
+    assert await (await RegistryProcess(regions.east.cluster, "east").start()).register("s", V1) == 1
+    await regions.operate(fail_over, config)
+    assert await (await RegistryProcess(regions.west.cluster, "west").start()).register("s", V2) >= 2**29
