@@ -98,6 +98,10 @@ class _Answers(Generic[T]):
             return fallback[1]
         raise RequestError(answer.code, str(answer))
 
+    def has(self, key: Hashable) -> bool:
+        """Return whether there is an answer, even an expired one."""
+        return key in self._known
+
     async def close(self) -> None:
         await cancel_and_wait(*self._asking.values())
 
@@ -144,7 +148,7 @@ class Gate:
         credentials = _credentials(authorization)
         key = hashlib.blake2b(authorization.encode(), key=self._salt).digest()
         principal = await self._principals.get(
-            key, lambda: self._verify(credentials, address), in_outage=is_by_id
+            key, lambda: self._verify(key, credentials, address), in_outage=is_by_id
         )
         if await self._super_users.get(principal, lambda: self._is_super_user(principal), in_outage=is_by_id):
             return Caller(principal, address)
@@ -154,22 +158,22 @@ class Gate:
         for each in (self._principals, self._super_users, self._rules):
             await each.close()
 
-    async def _verify(self, credentials: Credentials, address: str) -> str:
+    async def _verify(self, key: bytes, credentials: Credentials, address: str) -> str:
         user = credentials.user if isinstance(credentials, Password) else ""
-        if not self._attempts.admit(user, address):
-            raise RequestError(
-                Code.TOO_MANY_LOGINS, "There were too many failed logins. Try again in a minute."
-            )
+        # Credentials that worked are no guess, so other callers' failures must not lock them out.
+        is_counted = not self._principals.has(key)
+        if is_counted and not self._attempts.admit(user, address):
+            raise RequestError(Code.TOO_MANY_LOGINS, "Too many logins have failed. Try again in a minute.")
         is_refused = False
         try:
             return await self._log_in(credentials)
-        except AuthenticationFailedError:
+        except (AuthenticationFailedError, ValueError):
             is_refused = True
             raise RequestError(
                 Code.UNAUTHENTICATED, "The cluster did not accept these credentials."
             ) from None
         finally:
-            if not is_refused:  # An outage must not lock anyone out.
+            if is_counted and not is_refused:  # Nor must an outage.
                 self._attempts.succeeded(user, address)
 
     async def _is_super_user(self, principal: str) -> bool:
@@ -187,7 +191,7 @@ class Gate:
 def _credentials(authorization: str) -> Credentials:
     scheme, _, value = authorization.partition(" ")
     try:
-        if scheme.lower() == "bearer" and value.strip():
+        if scheme.lower() == "bearer" and value.strip() and value.isascii() and value.isprintable():
             return Token(value.strip())
         if scheme.lower() == "basic":
             user, _, password = base64.b64decode(value.strip(), validate=True).decode().partition(":")

@@ -179,9 +179,8 @@ def _references(given: object) -> list[SchemaReference]:
         raise _invalid(f"the field 'references' must be a list of at most {MAX_REFERENCES} references")
     references: dict[str, SchemaReference] = {}
     for each in given or ():
-        name, subject, version = map(
-            (each if isinstance(each, dict) else {}).get, ("name", "subject", "version")
-        )
+        fields: Any = each if isinstance(each, dict) else {}
+        name, subject, version = fields.get("name"), fields.get("subject"), fields.get("version")
         is_version = type(version) is int and (0 < version <= MAX_ID or version == LATEST)
         if not (_is_name(name) and isinstance(subject, str) and is_version):
             raise _invalid("each reference needs a 'name', a 'subject' and a 'version'")
@@ -207,6 +206,6 @@ def _metadata(given: object) -> str:
 def _depth(value: object) -> int:
     depth, level = 0, [value]
     while level := [each for each in level if isinstance(each, dict | list)]:
-        level = [inner for each in level for inner in (each.values() if isinstance(each, dict) else each)]  # type: ignore[attr-defined]
+        level = [inner for each in level for inner in (each.values() if isinstance(each, dict) else each)]
         depth += 1
     return depth

@@ -35,8 +35,9 @@ async def serving(client: Client, options: RegistryOptions) -> AsyncIterator[str
         await _check_cluster(client, options)
         store, checker = Store(client), ProcessChecker()
         gate = None if options.login is None else _gate(client, options.login)
-        for each in filter(None, (store, checker, gate)):
-            stack.push_async_callback(each.close)
+        for each in (store, checker, gate):
+            if each is not None:
+                stack.push_async_callback(each.close)
         application = Application(Registry(store, checker), gate, is_local=not (gate or options.insecure))
         try:
             server = http_server(application, options.https_certificate_file, options.https_key_file)

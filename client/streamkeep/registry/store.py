@@ -17,6 +17,7 @@ from google.protobuf.message import DecodeError
 from streamkeep.client import Client
 from streamkeep.compacted import Loader
 from streamkeep.consumer.records import ConsumedBatch
+from streamkeep.offsets import confirmed_ends
 from streamkeep.producer.producer import Producer
 from streamkeep.registry import commands, ids, topic
 from streamkeep.registry.errors import Code, RequestError, StartError
@@ -45,6 +46,7 @@ _TRANSACTION_TIMEOUT_MS = 10_000
 _RELOAD_AFTER_MS = 3_600_000
 """A reader that has been away for longer starts again, since compaction may have dropped tombstones."""
 _BACKOFF = RetryPolicy(first_wait_ms=10, max_wait_ms=500)
+_MARKER_BACKOFF = RetryPolicy(first_wait_ms=1, max_wait_ms=200)
 _UNCOMMITTED = (ProducerFencedError, TransactionAbortedError, ReadOnlyTopicError, StaleMirrorVersionError)
 
 T = TypeVar("T")
@@ -185,7 +187,7 @@ class Store:
         self._producer = self._new_producer()
         async with self._dropping_producer_on_failure():
             await self._producer.start()
-            await self._catch_up(wait=True)
+            await self._read_to(await self._end_offset())
 
     def _new_producer(self) -> Producer[bytes, bytes]:
         return Producer(
@@ -201,16 +203,30 @@ class Store:
         keys = [key.encode() for key in changes]
         values = [None if each is None else each.SerializeToString() for each in changes.values()]
         async with self._dropping_producer_on_failure():
-            async with self._producer.transaction():
-                await (await self._producer.send_many(SCHEMAS_TOPIC, values, keys=keys, partition=0))
-                # A link fences no registry, so the topic may have been a mirror since the decision.
-                if await topic.standing_of(self._client) != decided_under:
-                    raise StaleMirrorVersionError(f"the mirror state of {SCHEMAS_TOPIC} has changed")
+            # A failure leaves the abort to the next writer, since waiting for it could outlast the request.
+            transaction = await self._producer.begin_transaction()
+            await (await self._producer.send_many(SCHEMAS_TOPIC, values, keys=keys, partition=0))
+            end_offset = await self._end_offset()
+            # A link fences no registry, so the topic may have been a mirror since the decision.
+            if await topic.standing_of(self._client) != decided_under:
+                raise StaleMirrorVersionError(f"the mirror state of {SCHEMAS_TOPIC} has changed")
+            await transaction.commit()
             try:
                 # Reads stop at the last stable offset, so acknowledge only what they can see.
-                await self._catch_up(wait=True)
+                await self._read_to(end_offset)
             except StreamkeepError as error:
                 raise TransactionOutcomeUnknownError(f"cannot read the change back: {error}") from error
+
+    async def _end_offset(self) -> int:
+        return (await confirmed_ends(self._client, [PARTITION]))[PARTITION]
+
+    async def _read_to(self, end_offset: int) -> None:
+        """Wait for the transactions below an offset to end, and read them. Other reads go on meanwhile."""
+        backoff = Backoff(_MARKER_BACKOFF, self._client.rng)
+        await self._catch_up()
+        while self._replica is None or self._replica.end_offset < end_offset:
+            await self._client.clock.sleep(backoff.next_wait_s())
+            await self._catch_up()
 
     @asynccontextmanager
     async def _dropping_producer_on_failure(self) -> AsyncIterator[None]:
@@ -220,11 +236,11 @@ class Store:
             await self._drop_producer()
             raise
 
-    async def _catch_up(self, *, wait: bool = False) -> None:
-        """Read the topic to its last stable offset, or with `wait` to its end. Callers share reads."""
+    async def _catch_up(self) -> None:
+        """Read the topic to its last stable offset. Concurrent callers share one read."""
         begun = self._reads_begun
         async with self._reading:
-            if self._last_read > begun and not wait:
+            if self._last_read > begun:
                 return
             self._reads_begun += 1
             standing = await topic.standing_of(self._client)
@@ -232,7 +248,7 @@ class Store:
                 raise StartError(f"the topic {SCHEMAS_TOPIC} was deleted and created again")
             replica = await self._replica_for(standing)
             try:
-                end_offset = (await replica.loader.catch_up(wait=wait))[PARTITION]
+                end_offset = (await replica.loader.catch_up(wait=False))[PARTITION]
                 if end_offset < replica.end_offset:
                     raise OffsetOutOfRangeError(f"{SCHEMAS_TOPIC} has lost records")
             except StreamkeepError as error:

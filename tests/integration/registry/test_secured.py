@@ -81,7 +81,7 @@ def running(tmp_path_factory):
                 process.send_signal(signal.SIGINT)
 
 
-def call(running, user, method, path, body=None, password=PASSWORD):
+def call(running, user, method, path, body=None, *, password=PASSWORD):
     context = ssl.create_default_context(cafile=running.ca_file)
     connection = http.client.HTTPSConnection(urlsplit(running.url).netloc, context=context)
     login = base64.b64encode(f"{user}:{password}".encode()).decode()

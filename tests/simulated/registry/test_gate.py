@@ -61,7 +61,7 @@ async def test_access_ends_soon_after_it_is_revoked_and_an_outage_spares_only_kn
         valid.clear()
         await asyncio.sleep(access.LOGIN_TTL_S)
         refusals = [await it.code("GET", "/subjects", authorization=basic("right")) for _ in range(7)]
-        assert refusals == [40101] * MAX_ATTEMPTS_PER_USER + [42901] * 2
+        assert refusals == [40101] * (1 + MAX_ATTEMPTS_PER_USER) + [42901]
 
 
 def test_below_level_12_a_rule_on_a_subject_is_refused_and_a_role_leaves_it_out():

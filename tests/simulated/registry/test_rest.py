@@ -306,6 +306,16 @@ async def test_metadata_is_kept_and_normalizing_ignores_the_order_of_attributes(
 
 
 @with_registry
+async def test_protobuf_is_one_schema_as_text_and_as_a_descriptor(it, _):
+    schema_id = await it.register("p", 'syntax = "proto3"; message M { int32 a = 1; }', schemaType="PROTOBUF")
+    serialized = await it.get(f"/schemas/ids/{schema_id}?format=serialized")
+    assert "message M" in (await it.get(f"/schemas/ids/{schema_id}"))["schema"]
+    assert "message M" not in serialized["schema"]
+    assert (await it.ok("POST", "/subjects/p", serialized))["id"] == schema_id
+    assert await it.code("POST", "/subjects/p/versions", {"schema": "{}", "schemaType": "JSON"}) == 40901
+
+
+@with_registry
 async def test_an_import_keeps_ids_and_versions_and_can_be_repeated(it, _):
     await it.ok("PUT", "/mode", {"mode": "IMPORT"})
     assert await it.code("POST", "/subjects/s/versions", {"schema": V1}) == 42205
