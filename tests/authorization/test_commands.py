@@ -90,7 +90,7 @@ def test_the_documented_commands_print_what_is_shown(as_admin):
         printed = as_admin(line).stdout
         assert printed == (shown or printed)
     Path("team.toml").write_text(re.search(r"# team.toml[^`]*", DOCUMENT)[0])
-    assert "Added 4 rules" in as_admin(re.search("applied with: streamctl (.*)", DOCUMENT)[1]).stderr
+    assert "Added 6 rules" in as_admin(re.search("applied with: streamctl (.*)", DOCUMENT)[1]).stderr
     assert (
         "deny User:ana all on topic 'team.payroll'"
         in as_admin("acl check User:ana read --topic team.payroll", 1).stdout

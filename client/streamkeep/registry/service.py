@@ -87,8 +87,6 @@ class Registry:
         if number is not None and (versions or number != LATEST):
             versions = [state.version(offer.subject, number)]
         prepared = await self._prepare(offer, deleted=False)
-        if number is None and commands.registered(state, prepared.candidate):
-            return []
         level = state.config(offer.subject).compatibility
         return await self._reasons(prepared.source, commands.checks(level, versions))
 

@@ -45,7 +45,6 @@ def running(tmp_path_factory):
             "XDG_STATE_HOME": home,
             "STREAMKEEP_BOOTSTRAP": cluster.bootstrap,
             "STREAMKEEP_CA_FILE": str(tls.ca_file),
-            "PASSWORD": PASSWORD,
         }
         identity = ["--certificate-file", str(tls.certificate_file), "--key-file", str(tls.key_file)]
         for user, role in ROLES.items():
@@ -65,13 +64,17 @@ def running(tmp_path_factory):
                 "--login",
             ),
             *("--https-certificate-file", server, "--https-key-file", server.with_suffix(".key")),
-            *("--user", "registry", "--password-env", "PASSWORD"),
+            *("--user", "registry"),
         ]
         with subprocess.Popen(
-            command, env=os.environ | environment, stdout=subprocess.PIPE, text=True
+            command,
+            env=os.environ | environment | {"STREAMKEEP_PASSWORD": PASSWORD},
+            stdout=subprocess.PIPE,
+            text=True,
         ) as process:
             try:
                 found = SimpleNamespace(url=process.stdout.readline().strip(), ca_file=str(tls.ca_file))
+                assert found.url.startswith("https://localhost:")
                 assert call(found, "operator", "POST", "/subjects/secret/versions", {"schema": V2})[0] == 200
                 assert (
                     call(found, "writer", "POST", "/subjects/orders-value/versions", {"schema": V1})[0] == 200

@@ -189,6 +189,16 @@ async def test_a_refusal_gives_each_reason_and_a_check_can_name_one_version(it, 
 
 
 @with_registry
+async def test_a_check_of_an_earlier_version_compares_it_with_the_latest(it, _):
+    old = avro("R", required("a"))
+    for each in (old, avro("R", "b")):
+        await it.register("s", each)
+    assert await it.ok("POST", "/compatibility/subjects/s/versions", {"schema": old}) == {
+        "is_compatible": False
+    }
+
+
+@with_registry
 async def test_concurrent_schemas_that_contradict_each_other_are_not_both_registered(it, cluster):
     other = await RegistryProcess(cluster, "another").start()
     await it.register("s", V1)
