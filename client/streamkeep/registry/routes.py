@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from streamkeep.registry import commands
 from streamkeep.registry.access import Caller
 from streamkeep.registry.errors import Code, RequestError
-from streamkeep.registry.formats import SCHEMA_TYPES
+from streamkeep.registry.formats import SCHEMA_TYPES, InvalidSchemaError
 from streamkeep.registry.requests import Request
 from streamkeep.registry.service import Offer, Registry
 from streamkeep.registry.state import GLOBAL, IMPORT, READONLY, State, Version
@@ -213,7 +213,12 @@ async def _delete_version(registry: Registry, request: Request, caller: Caller) 
 )
 async def _compatibility(registry: Registry, request: Request, caller: Caller) -> Any:
     offer, is_verbose = _offer(request, caller, READ)._replace(id=0, number=0), request.flag("verbose")
-    reasons = await registry.problems(offer, request.version if "version" in request.path else None)
+    try:
+        reasons = await registry.problems(offer, request.version if "version" in request.path else None)
+    except InvalidSchemaError as error:
+        if not is_verbose:
+            raise
+        reasons = [f"Invalid schema: {error}"]
     return {"is_compatible": not reasons} | ({"messages": reasons} if is_verbose else {})
 
 

@@ -84,7 +84,9 @@ class Registry:
         """Compare a schema with one version, or with all that registering it would be compared with."""
         state = await self.store.read()
         versions = state.versions(offer.subject)
-        if number is not None and (versions or number != LATEST):
+        if not versions and number not in (None, LATEST):
+            raise RequestError(Code.VERSION_NOT_FOUND, f"Version {number} not found.")
+        if versions and number is not None:
             versions = [state.version(offer.subject, number)]
         prepared = await self._prepare(offer, deleted=False)
         level = state.config(offer.subject).compatibility

@@ -137,8 +137,11 @@ def test_roles_give_the_subjects_of_their_topics(running):
     assert call(running, "writer", "POST", versions, referring)[0] == 403
     assert call(running, "writer", "POST", versions, {"schema": V1, "id": 2})[0] == 403
     assert call(running, "writer", "DELETE", "/subjects/orders-value")[0] == 403
-    authority = ssl.create_default_context(cafile=running.ca_file)
-    options = {"url": running.url, "ssl.ca.location": authority, "basic.auth.user.info": f"writer:{PASSWORD}"}
+    options = {
+        "url": running.url,
+        "ssl.ca.location": running.ca_file,
+        "basic.auth.user.info": f"writer:{PASSWORD}",
+    }
     with SchemaRegistryClient(options) as client:
         assert client.register_schema("orders-value", Schema(V2, "AVRO")) == 1
 

@@ -14,7 +14,7 @@ from tests.simulated.mirror_operations.scenes import fail_over
 V1, V2, V3 = avro("R", "a"), avro("R", "b"), avro("R", "c")
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [1, 2])
 def test_an_id_never_has_two_meanings(seed):
     assert story.run_seed(seed).counts["registered"]
 

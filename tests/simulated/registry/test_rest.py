@@ -90,6 +90,8 @@ async def test_bad_requests_get_confluents_error_codes_and_change_nothing(it, _)
         ("DELETE", f"{versions}/2", None, 40402),
         ("POST", "/compatibility/subjects/s/versions/2", {"schema": V1}, 40402),
         *(("GET", f"/schemas/ids/2{end}", None, 40403) for end in ("", "/schema", "/subjects", "/versions")),
+        ("POST", "/compatibility/subjects/none/versions/1", {"schema": V1}, 40402),
+        ("POST", "/compatibility/subjects/s/versions/1", {"schema": "{"}, 42201),
         ("POST", "/subjects/s", {"schema": V2}, 40403),
         ("GET", "/config/s", None, 40408),
         ("GET", "/mode/s", None, 40409),
@@ -180,6 +182,9 @@ async def test_a_refusal_gives_each_reason_and_a_check_can_name_one_version(it, 
     breaking = {"schema": avro("R", required("one"), required("two"))}
     message = (await it.call("POST", "/subjects/s/versions", breaking)).body["message"]
     assert all(each in message for each in ("BACKWARD", "version 1", "one", "two"))
+    invalid = await it.ok("POST", "/compatibility/subjects/s/versions?verbose=true", {"schema": "{"})
+    assert not invalid["is_compatible"]
+    assert "Invalid schema" in invalid["messages"][0]
     for version in ("1", "latest"):
         target = f"/compatibility/subjects/s/versions/{version}"
         assert await it.ok("POST", target, breaking) == {"is_compatible": False}
