@@ -87,3 +87,16 @@ def test_types_that_are_shared_at_every_level_are_compared_once():
 
     for narrow, wide in ((avro("int"), avro("long")), (json_schema("integer"), json_schema("number"))):
         assert (len(problems(wide, narrow)), len(problems(narrow, wide))) == (0, 1)
+
+
+def test_problems_are_limited_in_number_and_length():
+    fields = [{"name": f"f{number}" + "x" * 2000, "type": "int"} for number in range(150)]
+    reader, writer = (json.dumps({"type": "record", "name": "A", "fields": each}) for each in (fields, []))
+    found = problems(Schema("AVRO", reader), Schema("AVRO", writer))
+    assert (len(found), max(len(text) for each in found for text in each)) == (100, 1000)
+
+
+def test_protobuf_messages_may_be_nested_31_levels_deep():
+    parse(Schema("PROTOBUF", "message A {" * 31 + "}" * 31))
+    with pytest.raises(InvalidSchemaError):
+        parse(Schema("PROTOBUF", "message A {" * 32 + "}" * 32))

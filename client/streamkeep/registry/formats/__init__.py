@@ -38,6 +38,7 @@ __all__ = [
 ]
 
 _MODULES = {"AVRO": "avro", "JSON": "json_schema", "PROTOBUF": "protobuf"}
+_MAX_TEXT_LENGTH = 1000
 
 
 class _Format(Protocol):
@@ -66,7 +67,7 @@ def compare(reader: Schema, writer: Schema) -> Comparison:
         found = _format_of(reader).compare(reader, writer)
     except RecursionError:
         raise InvalidSchemaError("the schemas' types are nested too deeply to compare") from None
-    return Comparison(*(list(dict.fromkeys(each))[:MAX_PROBLEMS] for each in found))
+    return Comparison(_bounded(found.problems), _bounded(found.warnings))
 
 
 def problems(reader: Schema, writer: Schema) -> list[Problem]:
@@ -90,6 +91,12 @@ def check_limits(schema: Schema) -> None:
         raise InvalidSchemaError(
             f"the schema and its references have {size:,} bytes, and the limit is {MAX_TOTAL_BYTES:,}"
         )
+
+
+def _bounded(found: list[Problem]) -> list[Problem]:
+    """Names in a schema may be of any length."""
+    distinct = list(dict.fromkeys(found))[:MAX_PROBLEMS]
+    return [Problem(path[:_MAX_TEXT_LENGTH], reason[:_MAX_TEXT_LENGTH]) for path, reason in distinct]
 
 
 def _size_of(text: str) -> int:
