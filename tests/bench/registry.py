@@ -28,8 +28,12 @@ Launch = Callable[[Trial, str], tuple[Process, str]]
 class FullSpeedTrial(Trial):
     @property
     def jvm(self) -> list[str]:
-        """The JVM keeps its optimizing compiler and its default heap, as in production."""
-        return [option for option in super().jvm if option.startswith("-D")]
+        """The JVM keeps its optimizing compiler and its default heap, as in production.
+
+        Apicurio's access log is off, because Streamkeep's registry writes none.
+        """
+        properties = [option for option in super().jvm if option.startswith("-D")]
+        return [*properties, "-Dquarkus.http.access-log.enabled=false"]
 
 
 class Figures(NamedTuple):

@@ -121,3 +121,10 @@ def test_a_change_inside_a_reference_is_found():
     assert [str(each) for each in problems(new, old)] == [
         "/B/1: the field c is string in the reader, bool in the writer"
     ]
+
+
+def test_an_option_that_no_import_defines_is_refused_rather_than_dropped():
+    file = FileDescriptorProto(syntax="proto3")
+    file.options.MergeFromString(b"\xc0\xb8\x02\x01")
+    with pytest.raises(InvalidSchemaError, match="no import defines the option 5000"):
+        parse(Schema("PROTOBUF", b64encode(file.SerializeToString()).decode()))

@@ -147,7 +147,9 @@ def _has_contradiction(writer: Writer, kind: str, depth: int) -> bool:
         if kind == "number" and any(exact(step).denominator == 1 for step in writer.values("multipleOf")):
             return True
         low, high = writer.bound("minimum"), writer.bound("maximum")
-        return low is not None and high is not None and (low[0] + high[0], low[1] or high[1]) > (0, False)
+        if low is None or high is None:
+            return False
+        return low[0] >= -high[0] if low[1] or high[1] else low[0] > -high[0]
     if kind not in _SIZE_UNITS:
         return not writer.listed
     least, greatest = writer.size(_SIZE_UNITS[kind])

@@ -10,7 +10,7 @@ from urllib.parse import urljoin
 
 from jsonschema import Draft3Validator, Draft7Validator, SchemaError
 from jsonschema.validators import validator_for
-from jsonschema_specifications import REGISTRY as METASCHEMAS
+from jsonschema_specifications import REGISTRY as METASCHEMAS  # type: ignore[import-untyped]
 from referencing import Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import specification_with

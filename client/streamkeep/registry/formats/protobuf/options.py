@@ -14,7 +14,8 @@ from streamkeep.registry.formats.model import InvalidSchemaError
 
 
 def quoted(value: str | bytes) -> str:
-    return f'"{text_encoding.CEscape(value, as_utf8=isinstance(value, str))}"'
+    escaped = text_encoding.CEscape(value, as_utf8=isinstance(value, str))  # type: ignore[arg-type]
+    return f'"{escaped}"'
 
 
 def assignments(options: Message, pool: DescriptorPool) -> list[str]:
@@ -22,9 +23,9 @@ def assignments(options: Message, pool: DescriptorPool) -> list[str]:
     if not options.ByteSize():
         return []
     options = _with_extensions(options, pool)
-    if unknown := [each.field_number for each in UnknownFieldSet(options)]:
-        kind = options.DESCRIPTOR.name
-        raise InvalidSchemaError(f"no import defines the option {unknown[0]} in the schema's {kind}")
+    if unknown := UnknownFieldSet(options):
+        number, kind = unknown[0].field_number, options.DESCRIPTOR.name
+        raise InvalidSchemaError(f"no import defines the option {number} in the schema's {kind}")
     found: list[str] = []
     for field, value in options.ListFields():
         name = f"({field.full_name})" if field.is_extension else field.name
