@@ -263,7 +263,8 @@ class Cleaner:
 async def _last_visible_batch(log: PartitionLog) -> int:
     """Return an offset in the last batch of which a read-committed consumer gets a record, or -1."""
     offset = log.transactions.stable_end(log.high_watermark) - 1
-    if offset >= log.transactions.markers_end:
+    # Dropped markers and a mirror's skipped offsets are empty batches, which count as compacted.
+    if offset >= max(log.transactions.markers_end, log.compacted.compacted_end):
         return offset
     batches = 0
     while offset >= log.log_start_offset:

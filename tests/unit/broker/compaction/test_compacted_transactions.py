@@ -7,11 +7,12 @@ from unittest.mock import patch
 import pytest
 
 from streamkeep_common.records import CONTROL, TRANSACTIONAL
+from streamkeep_common.records.compacted import Stamp, compacted_frame
 from tests.sim.clock import EPOCH_MS
 from tests.sim.simulation import run_simulation
 from tests.support.broker.compacted_table import NEVER, make_table, read_batches
 from tests.support.broker.host import Host, until_flushed
-from tests.unit.broker.log.transactional import History, read_committed
+from tests.unit.broker.log.transactional import PLAIN_PRODUCER, History, read_committed
 from tests.unit.broker.simulated import simulated
 
 
@@ -29,6 +30,29 @@ async def write(table, *batches):
     table.manager.request_flush(table.log)
     await until_flushed(table.log)
     table.log.advance_high_watermark(table.log.log_end_offset)
+
+
+async def write_frames(table, frames):
+    log = table.log
+    table.manager.append_frames(log, frames, previous_end_offset=log.log_end_offset, leader_epoch=2)
+    await write(table)
+
+
+async def new_replica(table, partition):
+    """Copy the log into another, with a segment for each batch."""
+    replica = make_table(table.manager, partition, delete_retention_ms=5_000)
+    while (offset := replica.log.log_end_offset) < table.log.log_end_offset:
+        frames, _ = await table.log.read(offset, max_bytes=1, end_offset=table.log.log_end_offset)
+        await write_frames(replica, frames)
+        await replica.seal()
+    return replica
+
+
+async def after_retention(table):
+    for _ in range(3):
+        await table.compact()
+        await asyncio.sleep(6)
+    return await read_committed(table.log)
 
 
 async def check(log, history):
@@ -89,12 +113,6 @@ async def test_aborted_records_go_at_once_and_markers_when_old_and_copied(sim):
 
 @pytest.mark.parametrize("ending", ["marker", "aborted", "open"])
 def test_the_last_tombstone_that_consumers_get_stays_whatever_follows_it(ending):
-    async def after_retention(table):
-        for _ in range(3):
-            await table.compact()
-            await asyncio.sleep(6)
-        return await read_committed(table.log)
-
     async def story(sim):
         _, table, history = await start(sim)
         await write(table, *(history.record(1, key, EPOCH_MS, None) for key in (b"a", b"b")))
@@ -106,12 +124,36 @@ def test_the_last_tombstone_that_consumers_get_stays_whatever_follows_it(ending)
         if ending == "aborted":
             await write(table, history.marker(2, EPOCH_MS, commit=False))
         assert await after_retention(table) == {1: b"b"}
+        assert await after_retention(await new_replica(table, 1)) == {1: b"b"}
         await write(table, history.marker(2, EPOCH_MS, commit=False))
         assert await after_retention(table) == {1: b"b"}
         await write(table, *(history.record(3, b"d", EPOCH_MS), history.marker(3, EPOCH_MS, commit=True)))
         assert list((await after_retention(table)).values()) == [b"d"]
 
     run_simulation(0, story)
+
+
+@simulated
+async def test_the_last_tombstone_stays_before_offsets_that_a_mirror_skipped(sim):
+    _, table, history = await start(sim)
+    await write(table, *(history.record(PLAIN_PRODUCER, key, EPOCH_MS, None) for key in (b"a", b"b")))
+    await write_frames(table, compacted_frame(2, 1_000, Stamp(2, EPOCH_MS)))
+    assert await after_retention(table) == {1: b"b"}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_every_replica_keeps_the_last_committed_tombstone_of_any_history(seed):
+    async def story(sim):
+        _, table, history = await start(sim, seed)
+        for partition in range(1, 9):
+            for _ in range(4):
+                await write(table, history.any_batch(EPOCH_MS, value=None))
+                await table.seal()
+            last = dict(list(history.stable(table.log.high_watermark)[1].items())[-1:])
+            assert (await after_retention(table)).items() >= last.items()
+            assert (await after_retention(await new_replica(table, partition))).items() >= last.items()
+
+    run_simulation(seed, story)
 
 
 @simulated

@@ -16,11 +16,11 @@ class History:
         self.events = []
         self._rng, self._keys = rng, keys
 
-    def any_batch(self, now_ms):
+    def any_batch(self, now_ms, value=b"v" * 200):
         producer = self._rng.choice((*PRODUCERS, PLAIN_PRODUCER))
         if producer != PLAIN_PRODUCER and self._rng.random() < 0.5 / producer:
             return self.marker(producer, now_ms, commit=self._rng.random() < 0.5)
-        return self.record(producer, b"%d" % self._rng.randrange(self._keys), now_ms)
+        return self.record(producer, b"%d" % self._rng.randrange(self._keys), now_ms, value)
 
     def record(self, producer, key, now_ms, value=b"v" * 200):
         self.events.append((producer, key))
