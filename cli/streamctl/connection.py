@@ -14,6 +14,7 @@ from streamctl.contexts.security import security_of
 from streamctl.contexts.target import find_target
 from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import Invocation
+from streamctl.kafka_port import find_kafka_port
 from streamctl.ui.interrupts import run
 from streamctl.ui.output import note
 from streamctl.ui.sdk_log import showing_sdk_warnings
@@ -53,9 +54,21 @@ async def connected(invocation: Invocation) -> AsyncIterator[Cluster]:
                 yield Cluster(client, Admin(client, request_timeout_ms=timeout_ms), warn=note)
             except UnavailableError as error:
                 if not target.is_local:
+                    await _refuse_kafka_port(client)
                     raise
                 hint = "`streamctl dev` starts a cluster on this machine, or use --bootstrap for another"
                 raise CommandError(f"{error.message}; {hint}", ExitCode.UNAVAILABLE) from error
+
+
+async def _refuse_kafka_port(client: Client) -> None:
+    """Raise CommandError if no coordinator has answered because a bootstrap address is a Kafka listener."""
+    coordinators = client.coordinators
+    if not coordinators.cluster_id and (address := await find_kafka_port(coordinators.bootstrap)):
+        raise CommandError(
+            f"{address} is the port for Kafka's clients; streamctl needs a coordinator's address instead, "
+            "such as localhost:7101",
+            ExitCode.UNAVAILABLE,
+        )
 
 
 def ask(invocation: Invocation, work: Callable[[Cluster], Awaitable[T]]) -> T:

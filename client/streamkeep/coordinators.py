@@ -213,7 +213,9 @@ class Coordinators:
     def _summarize(self, failures: Mapping[str, StreamkeepError]) -> StreamkeepError:
         """Summarize the failures of all coordinators as the one error that is most useful to the user."""
         if failures and all(map(_no_listener, failures.values())):
-            return UnavailableError(f"no coordinator answers at {self._describe_unreachable(failures)}")
+            # gRPC reports only its last failure, which for `localhost` may be that of the IPv6 address.
+            hint = f". {_WRONG_PORT}" if any(each.endswith(":9092") for each in failures) else ""
+            return UnavailableError(f"no coordinator answers at {self._describe_unreachable(failures)}{hint}")
         tried = ", ".join(failures or self._addresses.known)
         for kind in (*_LATER, *_ELSEWHERE):
             of_kind = (error for error in failures.values() if isinstance(error, kind))

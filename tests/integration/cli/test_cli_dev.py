@@ -13,6 +13,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient
 
+from streamkeep import blocking
+from streamkeep.errors import UnavailableError
 from streamkeep_common.image import FEATURE_LEVELS
 from streamkeep_common.seams.real.clock import RealClock
 from tests.support.cli.program import TIMEOUT_S, Streamctl, is_running, kill, servers_under
@@ -177,7 +179,12 @@ def test_a_cluster_on_another_address_has_its_topics_and_a_registry_that_command
     metadata = AdminClient({"bootstrap.servers": broker["kafka_address"]}).list_topics(timeout=TIMEOUT_S)
     assert (metadata.brokers[1].host, len(metadata.topics["orders"].partitions)) == ("127.0.0.2", 2)
     refused = bare("topic", "list", "-b", broker["kafka_address"], "--timeout", "1", expect=4).err
-    assert "the port for Kafka's clients" in " ".join(refused.split())
+    assert f"{broker['kafka_address']} is the port for Kafka's clients" in " ".join(refused.split())
+    with (
+        pytest.raises(UnavailableError, match="the port for Kafka's clients"),
+        blocking.Admin(broker["kafka_address"], request_timeout_ms=1_000) as admin,
+    ):
+        admin.list_topics()
     bare("dev", "stop")
     assert not is_running(registry["pid"])
 
