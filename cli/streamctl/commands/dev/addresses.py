@@ -1,7 +1,4 @@
-"""Checks the addresses that `dev` is asked to use, and says which of the user's variables it overrides.
-
-This module performs no I/O.
-"""
+"""Checks the addresses that `dev` is asked to use, and says which of the user's variables it overrides."""
 
 from __future__ import annotations
 
