@@ -17,7 +17,7 @@ from streamkeep_common.image.apply import LOST_EPOCHS
 from streamkeep_common.inventory import Inventory
 from streamkeep_common.limits import TOPIC_ID_PREFIX_BYTES
 from streamkeep_common.topics import OFFSETS_PARTITIONS, OFFSETS_TOPIC, TRANSACTIONS_PARTITIONS
-from streamkeep_coordinator.metadata.internal_topics import INTERNAL_SETTINGS
+from streamkeep_coordinator.metadata.internal_topics import INTERNAL_REPLICAS, INTERNAL_SETTINGS
 from streamkeep_proto.v1.metadata_pb2 import (
     BrokerRecord,
     MetadataRecord,
@@ -59,6 +59,29 @@ class FoundTopic:
         """The partitions of which no replica was found. They start empty."""
         return [each for each in range(self.partitions) if each not in self.replicas]
 
+    @property
+    def replication_factors(self) -> list[int]:
+        """The different numbers of replicas that were found of a partition, in ascending order."""
+        return sorted(set(map(len, self.replicas.values())))
+
+    def sign_of_omission(self, broker_count: int) -> str:
+        """Say what suggests that some of the topic's logs were not listed, or return "" if nothing does."""
+        factors = self.replication_factors
+        if missing := self.missing:
+            return (
+                f"{self.name}: {len(missing)} of its {self.partitions} partitions, such as number "
+                f"{missing[0]}, would start empty, because no replica was found"
+            )
+        if len(factors) > 1:
+            fewest = min(self.replicas, key=lambda each: (len(self.replicas[each]), each))
+            return (
+                f"{self.name}: some partitions have {factors[-1]} replicas, but number {fewest} has only "
+                f"{factors[0]}"
+            )
+        if self.is_internal and factors[0] < (usual := min(INTERNAL_REPLICAS, broker_count)):
+            return f"{self.name}: its replication factor would be {factors[0]} instead of the usual {usual}"
+        return ""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rebuilt:
@@ -72,6 +95,16 @@ class Rebuilt:
     directories: dict[int, list[bytes]]
     topics: list[FoundTopic]
     renamed: dict[str, str]
+
+    @property
+    def signs_of_omission(self) -> list[str]:
+        """What suggests that a broker or a log directory was left out, with internal topics last.
+
+        An empty list proves nothing: no directory records the other brokers or a topic's size.
+        """
+        topics = sorted(self.topics, key=lambda topic: topic.is_internal)
+        signs = [topic.sign_of_omission(len(self.directories)) for topic in topics]
+        return [each for each in (_skipped_brokers(sorted(self.directories)), *signs) if each]
 
     def records(self) -> Iterator[MetadataRecord]:
         """Yield the records of the brokers, which start fenced and without an address, and of the topics."""
@@ -104,6 +137,14 @@ def rebuild(inventories: Sequence[Inventory]) -> Rebuilt:
         topics=sorted(topics, key=lambda topic: topic.name),
         renamed=renamed,
     )
+
+
+def _skipped_brokers(ids: Sequence[int]) -> str:
+    """Name the gaps between the sorted broker ids, unless they are mostly gaps, as with 101, 201 and 301."""
+    if not len(ids) < ids[-1] - ids[0] + 1 <= 2 * len(ids):
+        return ""
+    skipped = sorted(set(range(ids[0], ids[-1])) - set(ids))
+    return f"Broker ids: no log directory was given for {', '.join(map(str, skipped))}"
 
 
 def _check(inventories: Sequence[Inventory]) -> None:

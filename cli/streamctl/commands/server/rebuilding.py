@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from streamkeep_coordinator.metadata.rebuild import Rebuilt
 
 MAX_FILE_BYTES = 256 << 20
+SIGNS_SHOWN = 10
 
 
 @click.command()
@@ -62,6 +63,9 @@ def inventory(invocation: Invocation, /, *, directories: tuple[Path, ...]) -> No
     "--id", "coordinator_id", type=click.IntRange(1, 2**31 - 1), default=1, show_default=True, help="Its id."
 )
 @click.option("--address", required=True, metavar="HOST:PORT", help="Its address.")
+@click.option(
+    "--allow-incomplete", is_flag=True, help="Rebuild although replicas or partitions seem to be missing."
+)
 @dry_run_option
 @yes_option
 @local_options
@@ -74,6 +78,7 @@ def rebuild(
     data_dir: Path,
     coordinator_id: int,
     address: str,
+    allow_incomplete: bool,
     dry_run: bool,
     yes: bool,
 ) -> None:
@@ -81,6 +86,7 @@ def rebuild(
 
     Stop the brokers first. Each SOURCE is a log directory, or a file from `streamctl broker inventory -o
     json`. Name every directory of every broker: the logs in any other are set aside when its broker starts.
+    The command refuses if it can tell that logs are missing, but it cannot always tell.
 
     Records, group offsets, queues and transactions are kept. Topic settings, users, ACLs, quotas and mirror
     states are lost. Rebuilt topics keep all their records until you set their retention. If a coordinator's
@@ -95,6 +101,7 @@ def rebuild(
     inventories = [each for source in sources for each in _of_source(source)]
     rebuilt = rebuilding.rebuild(inventories)
     _show(invocation, rebuilt, orphaned=sum(each.orphaned for each in inventories))
+    _check_complete(rebuilt, allow_incomplete=allow_incomplete)
     if dry_run:
         note("Nothing was changed.")
         return
@@ -147,27 +154,43 @@ def _show(invocation: Invocation, rebuilt: Rebuilt, *, orphaned: int) -> None:
             "name": topic.name,
             "partitions": topic.partitions,
             "replicas": topic.replica_count,
+            "replication_factors": topic.replication_factors,
             "missing_partitions": topic.missing,
         }
         for topic in rebuilt.topics
     ]
     brokers = sorted(rebuilt.directories)
     data = {"cluster_id": rebuilt.cluster_id, "cluster_epoch": rebuilt.cluster_epoch, "brokers": brokers}
-    rows = [(each.name, each.partitions, each.replica_count) for each in rebuilt.topics]
-    emit(invocation, data | {"topics": topics}, Table(("TOPIC", "PARTITIONS", "REPLICAS FOUND"), rows))
+    rows = [(each.name, each.partitions, each.replication_factors) for each in rebuilt.topics]
+    emit(
+        invocation,
+        data | {"topics": topics, "signs_of_omission": rebuilt.signs_of_omission},
+        Table(("TOPIC", "PARTITIONS FOUND", "REPLICATION FACTOR FOUND"), rows),
+    )
     note(f"Found {counted(len(topics), 'topic')} on these brokers: {', '.join(map(str, brokers))}.")
-    for topic in rebuilt.topics:
-        if missing := topic.missing:
-            note(
-                f"No replica was found of {counted(len(missing), 'partition')} of {topic.name}, such as "
-                f"number {missing[0]}: is a broker missing? Such partitions start empty."
-            )
+    note(
+        "UNKNOWN: the directories do not record the cluster's other brokers, nor any topic's partition count "
+        "or replication factor. If one was left out, topics may be absent or have fewer replicas, or fewer "
+        "partitions, which sends keys to other partitions. Compare these numbers with what you expect."
+    )
     for name, reason in rebuilt.renamed.items():
         note(f"One topic is now named {name}, because {reason}.")
     if orphaned:
         note(
             f"The rebuild leaves out {counted(orphaned, 'orphaned log')} from an earlier recovery. Copy "
             "their records with `streamctl log restore` once the cluster runs."
+        )
+
+
+def _check_complete(rebuilt: Rebuilt, *, allow_incomplete: bool) -> None:
+    signs = rebuilt.signs_of_omission
+    for sign in signs[:SIGNS_SHOWN]:
+        note(f"{sign}.")
+    if signs and not allow_incomplete:
+        raise CommandError(
+            f"{counted(len(signs), 'sign')} of missing logs, so nothing was changed. Name every log "
+            "directory of every broker. If the others are gone for good, or the cause is an unfinished move "
+            "or deletion, pass --allow-incomplete"
         )
 
 

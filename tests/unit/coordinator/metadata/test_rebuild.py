@@ -1,11 +1,15 @@
 """What is rebuilt from log directories that are incomplete, ambiguous or do not belong together."""
 
-import pytest
+import json
 
+import pytest
+from click.testing import CliRunner
+
+from streamctl.main import cli
 from streamkeep_common.errors import ClusterMismatchError, InvalidRequestError
 from streamkeep_common.image import ClusterImage, apply
 from streamkeep_common.inventory import Inventory, InventoryLog, from_json, to_json
-from streamkeep_common.topics import check_topic_name
+from streamkeep_common.topics import TRANSACTIONS_PARTITIONS, TRANSACTIONS_TOPIC, check_topic_name
 from streamkeep_coordinator.metadata.rebuild import rebuild
 
 
@@ -61,3 +65,37 @@ def test_an_inventory_survives_json_and_a_wrong_one_is_refused(change):
     assert from_json(to_json(inventory)) == inventory
     with pytest.raises(ValueError, match=r"is not|missing|wrong type"):
         from_json(to_json(inventory) | change)
+
+
+def internal_logs(*partitions):
+    return [log(TRANSACTIONS_TOPIC, each, created=2) for each in partitions or range(TRANSACTIONS_PARTITIONS)]
+
+
+def rebuild_command(folder, inventories, *options):
+    listed = folder / "brokers.json"
+    listed.write_text(json.dumps([to_json(each) for each in inventories]))
+    where = "--data-dir", str(folder / "new"), "--address", "localhost:7101"
+    return CliRunner().invoke(cli, ["coordinator", "rebuild", *where, str(listed), "--yes", *options])
+
+
+@pytest.mark.parametrize(
+    ("found", "sign"),
+    [
+        ([directory(1, log("t", 0), log("t", 2))], "1 of its 3 partitions, such as number 1"),
+        ([directory(1, log("t", 0), log("t", 1)), directory(2, log("t", 0))], "number 1 has only 1"),
+        ([directory(1, *internal_logs(0, 1))], "such as number 2"),
+        ([directory(1, *internal_logs()), directory(2, *internal_logs()), directory(3)], "the usual 3"),
+        ([directory(1, log("t")), directory(3, log("t"))], "no log directory was given for 2"),
+    ],
+)
+def test_a_rebuild_that_visibly_lacks_logs_needs_its_own_option(tmp_path, found, sign):
+    refused = rebuild_command(tmp_path, found)
+    assert refused.exit_code == 1 and sign in " ".join(refused.stderr.split())
+    assert not (tmp_path / "new").exists()
+    assert rebuild_command(tmp_path, found, "--allow-incomplete").exit_code == 0
+    assert (tmp_path / "new").exists()
+
+
+def test_a_rebuild_that_looks_complete_says_what_it_cannot_know(tmp_path):
+    result = rebuild_command(tmp_path, [directory(each, log("t"), *internal_logs()) for each in (1, 2)])
+    assert result.exit_code == 0 and "UNKNOWN" in result.stderr
