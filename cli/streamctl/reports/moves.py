@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep.admin.placement import Reassignment
     from streamkeep_proto.v1.broker_pb2 import LogDirReplica
+
+DISKS_NAMED = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +54,27 @@ def _progress(move: Reassignment, replicas: Mapping[int, LogDirReplica]) -> Move
         if broker in replicas
     )
     return MoveProgress(move, copied, log_bytes * len(move.adding))
+
+
+async def disk_trouble(cluster: Cluster, brokers: Collection[int]) -> str:
+    """Return a clause for each of these brokers' log directories that takes no writes, to explain a stall."""
+    from streamkeep_common.errors import StreamkeepError
+    from streamkeep_proto.v1.broker_pb2 import LogDirState
+
+    try:
+        answers = await cluster.admin.describe_all_log_dirs(sorted(brokers)) if brokers else {}
+    except StreamkeepError as error:
+        return f"; the brokers' disks could not be checked: {error.message}"
+    clauses = [
+        f"; log directory {each.path} of broker {broker} is "
+        f"{LogDirState.Name(each.state).lower().replace('_', '-')} ({each.reason.rstrip('.')})"
+        for broker, dirs in answers.items()
+        if not isinstance(dirs, StreamkeepError)
+        for each in dirs
+        if each.state != LogDirState.ONLINE
+    ]
+    more = "; `streamctl cluster health` lists more" if len(clauses) > DISKS_NAMED else ""
+    return "".join(clauses[:DISKS_NAMED]) + more
 
 
 def move_fields(progress: MoveProgress) -> dict[str, object]:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from streamctl.errors import CommandError, ExitCode
-from streamctl.reports.moves import MoveProgress, moves_in_progress
+from streamctl.reports.moves import MoveProgress, disk_trouble, moves_in_progress
 from streamctl.stalls import Stall
 from streamctl.text import brokers_text, counted
 from streamctl.ui.output import note
@@ -47,7 +47,7 @@ async def until_moved(
             if not moves:
                 return
             if stall.is_over(left, sum(each.copied_bytes for each in moves)):
-                raise CommandError(_stalled(moves, stall_timeout_s), ExitCode.UNAVAILABLE)
+                raise CommandError(await _stalled(cluster, moves, stall_timeout_s), ExitCode.UNAVAILABLE)
             await pause_after_poll(began_s)
 
 
@@ -83,13 +83,16 @@ async def until_all_moved(
     note("All replicas are copied.")
 
 
-def _stalled(left: Sequence[MoveProgress], stall_timeout_s: float) -> str:
+async def _stalled(cluster: Cluster, left: Sequence[MoveProgress], stall_timeout_s: float) -> str:
     first = left[0].move
     waiting = [broker for broker in first.target if broker not in first.isr]
     why = f"is waiting for {brokers_text(waiting)} to catch up"
     if not first.leader:
         holders = [broker for broker in (*first.target, *first.removing) if broker not in first.adding]
         why = f"has no leader; its records are on {brokers_text(holders)}, one of which must be started"
+    why += await disk_trouble(
+        cluster, {broker for each in left for broker in each.move.target if broker not in each.move.isr}
+    )
     return (
         f"nothing was copied for {stall_timeout_s:.0f} s, with {counted(len(left), 'partition')} "
         f"still being moved: {first.topic_partition} {why}. The moves continue; `streamctl "

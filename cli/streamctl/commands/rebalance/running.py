@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from streamctl.commands.rebalance.schedule import Key, MoveTakenOverError, Schedule
 from streamctl.errors import CommandError, ExitCode, exit_code_for
-from streamctl.reports.moves import moves_in_progress
+from streamctl.reports.moves import disk_trouble, moves_in_progress
 from streamctl.text import counted
 from streamkeep import StreamkeepError
 from streamkeep_common.errors import (
@@ -64,10 +64,14 @@ class Run:
             elif self._now_s() - self._progress_s > stall_timeout_s:
                 raise CommandError(
                     f"nothing was moved for {stall_timeout_s:.0f} s, with {counted(left, 'move')} left: "
-                    f"{failure or self._schedule.why_stalled(self._partitions)}",
+                    f"{failure or await self._why_stalled()}",
                     ExitCode.UNAVAILABLE,
                 )
             await asyncio.sleep(min(max(POLL_S, PAUSE_RATIO * (self._now_s() - began_s)), LONGEST_PAUSE_S))
+
+    async def _why_stalled(self) -> str:
+        disks = await disk_trouble(self._cluster, self._schedule.awaited_brokers(self._partitions))
+        return self._schedule.why_stalled(self._partitions) + disks
 
     async def _poll(self) -> None:
         admin, schedule = self._cluster.admin, self._schedule

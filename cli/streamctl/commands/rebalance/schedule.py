@@ -138,6 +138,17 @@ class Schedule:
         missing = [each for each in move.target if each not in (live if each in move.copies else found.isr)]
         return f"{name} is waiting for {brokers_text(missing)}" if missing else ""
 
+    def awaited_brokers(self, partitions: Mapping[Key, PartitionInfo]) -> set[int]:
+        """Return the brokers that must get in sync for the moves in progress and the next ones to end."""
+        moves = [*(move for move, _ in self._running.values()), *islice(self._waiting, LOOK_AHEAD)]
+        targets = self._inherited | {each.key: each.target for each in moves}
+        return {
+            broker
+            for key, target in targets.items()
+            for broker in target
+            if key in partitions and broker not in partitions[key].isr
+        }
+
     def why_stalled(self, partitions: Mapping[Key, PartitionInfo]) -> str:
         """Say what one of the remaining moves is waiting for."""
         for key in self.moving:

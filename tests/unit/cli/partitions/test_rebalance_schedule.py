@@ -63,6 +63,7 @@ def test_a_move_waits_for_a_broker_that_is_down_and_lets_others_pass():
     assert started(schedule, idle(2), live={1, 2, 4}) == [1]
     assert started(schedule, idle(2) | {("t", 1): at(1, 4)}, live={1, 2, 4}) == []
     assert schedule.why_stalled(idle(2)) == "t:0 is waiting for broker 3"
+    assert schedule.awaited_brokers(idle(2)) == {3}
     assert started(schedule, idle(2)) == [0]
 
 

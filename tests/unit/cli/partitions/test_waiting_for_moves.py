@@ -10,6 +10,7 @@ from streamctl.errors import ExitCode
 from streamkeep_common.errors import (
     InvalidReplicaAssignmentError,
 )
+from streamkeep_proto.v1.broker_pb2 import ONLINE, READ_ONLY, LogDir
 from tests.unit.cli.fake_admin import FakeAdmin, move, outcome, streamctl
 
 
@@ -69,3 +70,11 @@ def test_a_move_without_a_leader_says_who_has_the_records(admin: FakeAdmin) -> N
     admin.moves = [[replace(move(isr=()), leader=0)]]
     result = streamctl("partition", "reassign", "-p", "t:0=1,3", "--wait", "--timeout", "0.1")
     assert "t-0 has no leader; its records are on brokers 1, 2" in " ".join(result.stderr.split())
+
+
+def test_a_standstill_names_the_full_disk(admin: FakeAdmin) -> None:
+    admin.outcomes, admin.moves = [[outcome()]], [[move()]]
+    admin.dirs = [LogDir(path="/a", state=ONLINE), LogDir(path="/b", state=READ_ONLY, reason="it is full")]
+    result = streamctl("partition", "reassign", "-p", "t:0=1,3", "--wait", "--timeout", "0.1")
+    printed = " ".join(result.stderr.split())
+    assert "log directory /b of broker 3 is read-only (it is full)" in printed and "/a " not in printed
