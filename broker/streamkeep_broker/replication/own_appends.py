@@ -51,7 +51,9 @@ def append_marker(
     elif leadership is not None and partition.drops_marker(producer_id):
         leadership.wait_for_log_end(pending)
     elif leadership is not None and log.producers.has_reached(producer_id, producer_epoch):
-        leadership.wait(pending, log.producers.by_id[producer_id].batches[0].next_offset)
+        known = log.producers.find(producer_id)
+        assert known is not None, "the log has a batch of this producer"
+        leadership.wait(pending, known.batches[0].next_offset)
         leadership.check_waiters()
     else:
         commit = commit and not _has_hanging_transaction(partition, producer_id, producer_epoch)

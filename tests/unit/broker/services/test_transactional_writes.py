@@ -125,3 +125,13 @@ async def test_the_latest_offset_follows_the_isolation_and_released_consumers_ca
     await mark(world, 2, commit=False)
     assert [(await latest(level)).offset for level in levels] == [3, 3, 1]
     assert (await latest(7)).error.code == errors_pb2.INVALID_REQUEST
+
+
+@simulated
+async def test_a_repeated_marker_of_an_evicted_producer_succeeds_and_appends_nothing(world):
+    _, producer, log = await start(world)
+    await producer.produce(write())
+    await mark(world, 1, commit=True)
+    log.producers.evict(1)
+    assert await mark(world, 1, commit=True) == -1
+    assert log.log_end_offset == 2
