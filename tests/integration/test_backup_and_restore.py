@@ -12,6 +12,7 @@ from streamctl.main import cli
 from streamkeep import Admin, Consumer, Producer
 from streamkeep_broker.log.recovery.salvage import Salvage
 from streamkeep_broker.log.recovery.verify import read_segment
+from streamkeep_common.records.decode import decode_batch
 from streamkeep_common.seams.real.disk import RealDisk
 from tests.support.cli.program import STREAMCTL
 from tests.support.processes.cluster import Cluster
@@ -115,11 +116,13 @@ async def test_a_partition_that_moved_after_the_coordinators_copy_is_reported_an
         async with Admin(cluster.bootstrap) as admin:
             await admin.create_topic("orders", partitions=1, replication_factor=1)
             target = 3 - (await admin.describe_topic("orders")).partitions[0].leader
+            await write(cluster, b"deleted")
             await write_every_kind(cluster)
             shutil.copytree(data_dir, tmp_path / "copy")
             await admin.reassign_partitions({("orders", 0): [target]})
             while await admin.list_reassignments():
                 await asyncio.sleep(0.1)
+            await admin.delete_records({("orders", 0): 1})
         written = await read(cluster)
         assert [value for _, value, _, _ in written] == [b"committed", None, b"last"]
         await stop(cluster)
@@ -131,17 +134,26 @@ async def test_a_partition_that_moved_after_the_coordinators_copy_is_reported_an
         code, printed = await ask(cluster, "cluster", "health", "-o", "json")
         assert code and "1 orphaned log may hold records" in printed and "(orders-0)" in printed
         [orphan] = cluster.data_dir(target).glob("orders-0.*.orphaned")
-        _, printed = await ask(cluster, "log", "restore", orphan, "orders", "--from-offset", 1, "--dry-run")
+        _, printed = await ask(cluster, "log", "restore", orphan, "orders", "--from-offset", 2, "--dry-run")
         assert "Would append 2 records" in printed, printed
+        async with Admin(cluster.bootstrap) as admin:
+            await admin.create_topic("brief", partitions=1, settings={"retention_ms": "1"})
+        code, printed = await ask(cluster, "log", "restore", orphan, "brief")
+        assert code == 1 and "retention" in printed, printed
         code, printed = await ask(cluster, "log", "restore", orphan, "orders")
         assert code == 0 and "Appended 3 records to orders:0" in printed, printed
+        code, printed = await ask(cluster, "log", "restore", orphan, "orders")
+        assert code == 1 and "already has records" in printed, printed
         assert await read(cluster) == written
+        [restored] = cluster.data_dir(3 - target).glob("orders-0." + "?" * 32)
+        batch = next(Salvage(RealDisk(), restored).committed())
+        assert decode_batch(batch, null_headers=True).headers[0] == [("h", b"1"), ("h", None)]
     check_incomplete_logs_are_not_passed_off_as_whole(orphan)
 
 
 def check_incomplete_logs_are_not_passed_off_as_whole(directory):
     [segment] = directory.glob("*.log")
-    first_marker = list(read_segment(RealDisk(), segment))[1].position
+    first_marker = list(read_segment(RealDisk(), segment))[2].position
     os.truncate(segment, first_marker)
     log = Salvage(RealDisk(), directory)
     assert log.undecided == 1 and not list(log.committed())

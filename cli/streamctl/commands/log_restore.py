@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from streamkeep import Producer
     from streamkeep_broker.log.recovery.salvage import Salvage
     from streamkeep_common.records.decode import RecordColumns
+    from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
 RECORDS_AT_ONCE = 2_000
 """How many records may be sent before the command waits for their acknowledgements."""
@@ -33,6 +34,7 @@ class _Copy:
     partition: int
     next_offset: int
     is_dry: bool
+    is_forced: bool
     records: int = 0
 
 
@@ -51,6 +53,11 @@ class _Copy:
     metavar="OFFSET",
     help="Leave out the log's earlier records.",
 )
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Append although the partition has other records, or its retention would delete these.",
+)
 @dry_run_option
 @cluster_options
 @pass_invocation
@@ -62,13 +69,14 @@ def restore(
     topic: str,
     partition: int | None,
     from_offset: int,
+    force: bool,
     dry_run: bool,
 ) -> None:
     """Append the records of a partition's DIRECTORY, such as an orphaned log, to TOPIC.
 
-    Records keep their order, keys, headers and timestamps, and get new offsets. Those of aborted and
-    unfinished transactions are left out. The directory is not modified, so running the command twice, or for
-    two replicas of one partition, stores the records twice.
+    Records keep their order, keys, headers and timestamps, and get new offsets. Deleted records and those of
+    aborted and unfinished transactions are left out. The directory is not modified. The command refuses if
+    the partition already has records beyond --from-offset, or if its retention would delete restored ones.
 
     \b
     streamctl log restore /var/lib/streamkeep/orders-3.*.orphaned orders --dry-run
@@ -76,8 +84,8 @@ def restore(
     from streamctl.connection import ask
 
     number = _number_of(directory) if partition is None else partition
-    copy = _Copy(topic, number, from_offset, dry_run)
-    log = ask(invocation, lambda cluster: _run(invocation, cluster, directory.absolute(), copy))
+    copy = _Copy(topic, number, from_offset, dry_run, force)
+    log = ask(invocation, lambda cluster: _run(invocation, cluster, directory.resolve(), copy))
     _show(invocation, log, copy)
 
 
@@ -127,19 +135,65 @@ async def _run(invocation: Invocation, cluster: Cluster, directory: Path, copy: 
         log = Salvage(RealDisk(), directory)
     except ValueError as error:
         raise CommandError(str(error)) from None
+    await _check_destination(cluster, found, log, copy)
     timeout_ms = round(invocation.stall_timeout_s * 1_000)
     try:
         async with Producer(cluster.client, delivery_timeout_ms=timeout_ms) as producer:
-            for chunk in _chunks(log, copy.next_offset):
+            for chunk in _chunks(log, max(copy.next_offset, log.start_offset)):
                 await _append(producer, chunk, copy)
     except BaseException:
         if not copy.is_dry:
             note(
                 f"Stopped after {counted(copy.records, 'record')}. Continue with --from-offset "
-                f"{copy.next_offset}; some of the records from there on may already be stored."
+                f"{copy.next_offset}; some of the records from there on may already be stored, and it then "
+                "needs --force."
             )
         raise
     return log
+
+
+async def _check_destination(cluster: Cluster, topic: TopicInfo, log: Salvage, copy: _Copy) -> None:
+    """Refuse a copy that may repeat records, supersede newer ones, or expire at once."""
+    from streamkeep import TopicPartition
+
+    destination = TopicPartition(copy.topic, copy.partition)
+    end = (await cluster.admin.list_offsets({destination: "latest"}))[destination]
+    if isinstance(end, Exception):
+        raise end
+    objections = []
+    if end.offset > copy.next_offset:
+        objections.append(
+            f"{copy.topic}:{copy.partition} already has records, up to offset {end.offset - 1}. If the "
+            f"recovery kept them, pass --from-offset {end.offset}. If an earlier restore wrote them, they "
+            "would be repeated. If they are newer, the restored records would supersede them in a table or "
+            "a compacted topic"
+        )
+    settings = {each.name: each.value for each in topic.settings}
+    if "delete" in settings["cleanup_policy"] and _outlives(log, copy.next_offset, settings):
+        objections.append(
+            f"the retention of {copy.topic} would soon delete some of these records; raise its retention_ms "
+            "or retention_bytes first"
+        )
+    if objections and not (copy.is_forced or copy.is_dry):
+        raise CommandError(f"nothing was appended: {'. Also, '.join(objections)}. --force appends anyway")
+    for each in objections:
+        note(f"Warning: {each}.")
+
+
+def _outlives(log: Salvage, from_offset: int, settings: Mapping[str, str]) -> bool:
+    """Return whether the records from `from_offset` on are older or larger than the retention allows."""
+    from streamkeep_common.seams.real.clock import RealClock
+
+    retention_ms, retention_bytes = int(settings["retention_ms"]), int(settings["retention_bytes"])
+    if retention_ms < 0 and retention_bytes < 0:
+        return False
+    now_ms, size_bytes = RealClock().now_ms(), 0
+    for batch in log.committed():
+        if batch.base_offset + batch.last_offset_delta >= from_offset:
+            size_bytes += len(batch.records)
+            if 0 <= retention_ms < now_ms - batch.max_timestamp_ms or 0 <= retention_bytes < size_bytes:
+                return True
+    return False
 
 
 def _chunks(log: Salvage, from_offset: int) -> Iterator[list[tuple[RecordColumns, int]]]:
@@ -150,7 +204,7 @@ def _chunks(log: Salvage, from_offset: int) -> Iterator[list[tuple[RecordColumns
     chunk: list[tuple[RecordColumns, int]] = []
     size_bytes = 0
     for batch in log.committed():
-        columns = decode_batch(batch, check=False)
+        columns = decode_batch(batch, check=False, null_headers=True)
         chunk += [(columns, index) for index in range(len(columns)) if columns.offsets[index] >= from_offset]
         size_bytes += sum(len(value or b"") for value in columns.values)
         if len(chunk) >= RECORDS_AT_ONCE or size_bytes >= 16 * MIB:

@@ -22,7 +22,7 @@ from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint, write_checkpoints
 from streamkeep_broker.log.retention import FOR_EVER
 from streamkeep_broker.log.segment.file_cache import OUT_OF_DESCRIPTORS
-from streamkeep_broker.log.segment.files import OUT_OF_SPACE
+from streamkeep_broker.log.segment.files import OUT_OF_SPACE, START_SUFFIX, offset_path
 from streamkeep_broker.log.segment.segment_files import read_largest
 from streamkeep_broker.log.segment.segments import RemovedSegment
 from streamkeep_common.errors import DiskFullError, StorageFailedError, StreamkeepError
@@ -313,7 +313,18 @@ class OpenDirectory:
         kept_path = self._rename(log, suffix)
         if kept_path is not None and suffix == ORPHANED_SUFFIX:
             self.orphaned.append(kept_path.name)
+        if kept_path is not None and log.log_start_offset > log.segments[0].base_offset:
+            self._keep_start(kept_path, log.log_start_offset)
         log.close_files()
+
+    def _keep_start(self, kept_path: Path, offset: int) -> None:
+        """Mark where a set-aside log's deleted records end, because the checkpoint file will forget it."""
+        try:
+            self._disk.open(offset_path(kept_path, offset, START_SUFFIX), create=True).close()
+        except OSError as error:
+            _logger.error("could not record that %s starts at offset %d: %s", kept_path, offset, error)
+        else:
+            self.removals.put(partial(self._disk.sync_directory, kept_path))
 
     def _rename(self, log: PartitionLog, suffix: str) -> Path | None:
         """Rename the log's directory and return the new path, or None if the rename failed."""

@@ -5,7 +5,7 @@
 00000000000000000100.index.open   the offset index of any other segment
 00000000000000000100.timeindex    the time index
 00000000000000000100.snapshot     the state of producers and transactions at that offset
-00000000000000000100.start        an empty marker: retention has deleted the segments below that offset
+00000000000000000100.start        an empty marker: the records below that offset have been deleted
 leader-epochs                     the start offset of each leader epoch
 compaction                        how far the log has been compacted (see `compaction.extent`)
 compaction-copied                 the same, for batches that arrived already compacted
