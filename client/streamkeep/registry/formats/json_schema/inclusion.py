@@ -144,12 +144,7 @@ def _is_empty(writer: Writer, depth: int = 0) -> bool:
 
 def _has_contradiction(writer: Writer, kind: str, depth: int) -> bool:
     if kind in ("integer", "number"):
-        if kind == "number" and any(exact(step).denominator == 1 for step in writer.values("multipleOf")):
-            return True
-        low, high = writer.bound("minimum"), writer.bound("maximum")
-        if low is None or high is None:
-            return False
-        return low[0] >= -high[0] if low[1] or high[1] else low[0] > -high[0]
+        return _has_no_number(writer, kind)
     if kind not in _SIZE_UNITS:
         return not writer.listed
     least, greatest = writer.size(_SIZE_UNITS[kind])
@@ -159,3 +154,12 @@ def _has_contradiction(writer: Writer, kind: str, depth: int) -> bool:
     if depth >= _MAX_DISJOINT_DEPTH:
         return any(map(is_nothing, parts))
     return any(_is_empty(Writer().narrowed(schemas), depth + 1) for schemas in parts)
+
+
+def _has_no_number(writer: Writer, kind: str) -> bool:
+    if kind == "number" and any(exact(step).denominator == 1 for step in writer.values("multipleOf")):
+        return True
+    low, high = writer.bound("minimum"), writer.bound("maximum")
+    if low is None or high is None:
+        return False
+    return low[0] >= -high[0] if low[1] or high[1] else low[0] > -high[0]
