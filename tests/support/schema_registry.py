@@ -8,6 +8,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote, urlsplit
 
 
+def compiled_protobuf(text):
+    """Return a .proto file as the descriptor in base64 that Confluent's Python client registers."""
+    from streamkeep.registry.formats import Schema, parse
+
+    return parse(Schema("PROTOBUF", text)).descriptor
+
+
 class MockRegistry:
     """Stores schemas without checking them.
 
@@ -51,6 +58,8 @@ class MockRegistry:
 
     def answer(self, method, path, body):
         """Return the response to a request, or None if what it asks for does not exist."""
+        if path == "/schemas/types":
+            return ["AVRO", "JSON", "PROTOBUF"]
         if found := re.fullmatch(r"/schemas/ids/(\d+)", path):
             return dict(enumerate(self.schemas, start=1)).get(int(found[1]))
         _, _, subject, *rest = map(unquote, path.split("/"))

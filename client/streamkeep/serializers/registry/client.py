@@ -36,7 +36,14 @@ _NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER",)
 _logger = get_logger(__name__)
 
 
-class NotRegisteredError(SchemaRegistryError):
+class RefusedError(SchemaRegistryError):
+    """The registry answered with an error. `status` is HTTP's, and `detail` is the registry's own message."""
+
+    status = 0
+    detail = ""
+
+
+class NotRegisteredError(RefusedError):
     advice = "Register the schema first, or check the subject's name."
 
 
@@ -85,6 +92,12 @@ class RegistryClient:
             raise ValueError("a CA file for the schema registry needs an https:// URL")
         self._tls = _tls_context(ca_file) if has_https else None
         self.url = url
+        self.last_outage = ""
+        """Why the latest attempt got no usable answer, or "" if it got one."""
+
+    def ping(self) -> None:
+        """Check that a registry answers at the URL, and accepts the credentials."""
+        self._request("GET", "/schemas/types")
 
     def by_id(self, schema_id: int, *, serialized: bool = False) -> Schema:
         """Return the schema with this id. With `serialized`, a Protobuf schema is returned as a serialized
@@ -112,6 +125,9 @@ class RegistryClient:
         return _number(answer, "id"), _number(answer, "version")
 
     def _call(self, method: str, path: str, body: bytes | None = None) -> Mapping[str, Any]:
+        return _object(self._request(method, path, body))
+
+    def _request(self, method: str, path: str, body: bytes | None = None) -> object:
         retrying = tenacity.Retrying(
             retry=tenacity.retry_if_exception_type(SchemaRegistryUnavailableError),
             wait=tenacity.wait_random_exponential(multiplier=0.1, max=2),
@@ -121,7 +137,7 @@ class RegistryClient:
         )
         return retrying(self._attempt, method, path, body)
 
-    def _attempt(self, method: str, path: str, body: bytes | None) -> Mapping[str, Any]:
+    def _attempt(self, method: str, path: str, body: bytes | None) -> object:
         index = self._preferred
         address = self._addresses[index]
         where = f"the schema registry at {address.geturl()}"
@@ -146,10 +162,12 @@ class RegistryClient:
                 response.status < HTTPStatus.INTERNAL_SERVER_ERROR
                 and response.status not in _TRANSIENT_STATUSES
             ):
+                self.last_outage = ""
                 return _checked(answer, response.status, f"{where} answered {method} {path}")
-            problem = f"answered {method} {path} with {_describe(answer, response.status)}"
+            problem = f"answered {method} {path} with {_describe(_object(answer), response.status)}"
         self._preferred = (index + 1) % len(self._addresses)
-        raise SchemaRegistryUnavailableError(f"{where} {problem}")
+        self.last_outage = outage = f"{where} {problem}"
+        raise SchemaRegistryUnavailableError(outage)
 
     def _connect(self, address: SplitResult) -> HTTPConnection:
         timeout_s = min(ATTEMPT_TIMEOUT_S, self._timeout_s)
@@ -197,29 +215,37 @@ def _format(*, serialized: bool) -> str:
     return "?format=serialized" if serialized else ""
 
 
-def _body(schema: Schema) -> bytes:
+def _body(schema: Schema, **more: object) -> bytes:
     references = [each._asdict() for each in schema.references]
-    return json.dumps({"schemaType": schema.type, "schema": schema.text, "references": references}).encode()
+    body = {"schemaType": schema.type, "schema": schema.text, "references": references, **more}
+    return json.dumps(body).encode()
 
 
-def _parse_answer(data: bytes) -> Mapping[str, Any]:
-    """Return the JSON object in a response, or an empty one if a proxy has answered with something else."""
+def _parse_answer(data: bytes) -> object:
+    """Return the JSON in a response, or None if a proxy has answered with something else."""
     try:
-        answer = json.loads(data)
+        return json.loads(data)
     except (ValueError, RecursionError):
-        return {}
+        return None
+
+
+def _object(answer: object) -> Mapping[str, Any]:
     return answer if isinstance(answer, dict) else {}
 
 
-def _checked(answer: Mapping[str, Any], status: int, what: str) -> Mapping[str, Any]:
-    if status == HTTPStatus.OK:
+def _checked(answer: object, status: int, what: str) -> object:
+    if status in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
         return answer
-    message = f"{what} with {_describe(answer, status)}"
-    if status == HTTPStatus.NOT_FOUND and answer.get("error_code") in _NOT_FOUND_CODES:
-        raise NotRegisteredError(message)
-    if status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):
-        raise SchemaRegistryError(message, advice="Make the schema valid and compatible with the subject's.")
-    raise SchemaRegistryError(message)
+    fields = _object(answer)
+    message = f"{what} with {_describe(fields, status)}"
+    if status == HTTPStatus.NOT_FOUND and fields.get("error_code") in _NOT_FOUND_CODES:
+        error: RefusedError = NotRegisteredError(message)
+    elif status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):
+        error = RefusedError(message, advice="Make the schema valid and compatible with the subject's.")
+    else:
+        error = RefusedError(message)
+    error.status, error.detail = status, str(fields.get("message") or "")
+    raise error
 
 
 def _describe(answer: Mapping[str, Any], status: int) -> str:

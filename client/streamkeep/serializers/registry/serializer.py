@@ -133,6 +133,7 @@ class RegistrySerializer:
         self._missing_since_s: dict[int, float] = {}
         self._lookups: dict[int, _Lookup] = {}
         self._lookups_lock = threading.Lock()
+        self._awaited_ids: set[int] = set()
         self._now_s = RealClock().monotonic
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -178,8 +179,13 @@ class RegistrySerializer:
     async def prepare(self, values: Iterable[bytes | None]) -> None:
         """Start fetching the schemas of these values, and wait briefly. Repeat until `can_decode` is true."""
         ids = sorted(self._unknown_ids(values))[:MAX_LOOKUPS]
+        self._awaited_ids.update(ids)
         with suppress(SchemaRegistryUnavailableError):  # The next call starts over.
-            await self._look_up({each: partial(self._load_decoder, each) for each in ids})
+            await self._look_up({each: partial(self._load_awaited, each) for each in ids})
+
+    def _load_awaited(self, schema_id: int) -> None:
+        self._load_decoder(schema_id)
+        self._awaited_ids.discard(schema_id)
 
     async def prepare_to_encode(self) -> None:
         """Register or fetch the schema that `encode` writes with, unless that has been done."""
@@ -322,6 +328,15 @@ class JsonView:
         self._registry = registry
         self._false_ids: dict[int, set[int]] = {}
         """The ids that the registry does not have, by the length of the data that seemed to name them."""
+
+    @property
+    def outage(self) -> str:
+        """Why a schema that `prepare` has asked for is still missing, or "" if none is."""
+        registry = self._registry
+        if registry.can_decode(each.to_bytes(PREFIX_BYTES) for each in list(registry._awaited_ids)):
+            return ""
+        client = registry._client
+        return client.last_outage or f"the schema registry at {client.url} does not respond"
 
     def for_keys(self) -> JsonView:
         """Return a view with the same schemas, so that keys that name no schema do not hold back values."""

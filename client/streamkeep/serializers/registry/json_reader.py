@@ -1,0 +1,70 @@
+"""Reads keys and values that must have a registered schema, for Connect's sinks and `schema verify`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from streamkeep.datatypes.declarations import ColumnType
+from streamkeep.datatypes.ticks import Moment, Ticks, moment_text
+from streamkeep.datatypes.values import compact, with_quoted_floats
+from streamkeep.serializers.registry.formats import JsonFormat
+from streamkeep.serializers.registry.serializer import (
+    MAX_LOOKUPS,
+    PREFIX_BYTES,
+    RegistrySerializer,
+    _schema_id,
+)
+
+
+class JsonReader(RegistrySerializer):
+    """Unlike `JsonView`, it raises ValueError for data that it cannot decode, and never waits out an outage.
+
+    A failure of the registry raises SchemaRegistryError.
+    """
+
+    def __init__(self, url: str, **access: Any) -> None:
+        super().__init__(url, **access)
+        self._validators: dict[int, JsonFormat] = {}
+
+    schema_id = staticmethod(_schema_id)
+
+    async def check_access(self) -> None:
+        """Raise SchemaRegistryError unless the registry answers, and accepts the credentials."""
+        await asyncio.to_thread(self._client.ping)
+
+    async def fetch_schemas(self, values: Sequence[bytes | None]) -> None:
+        """Fetch the schemas that these keys or values name, without blocking the event loop."""
+        while ids := sorted(self._unknown_ids(values))[:MAX_LOOKUPS]:
+            await self._look_up({each: partial(self._load_decoder, each) for each in ids})
+
+    def to_json(self, data: bytes) -> tuple[ColumnType, bytes]:
+        """Return a value's column type, and the value as JSON from which that type loses nothing."""
+        reader = self._reader(data)
+        if reader.is_json and reader.column_type is not None:
+            return reader.column_type, compact(data[PREFIX_BYTES:])
+        column_type, value = self.decode_typed(data)
+        text = _encode(value)
+        return column_type, _encode(with_quoted_floats(value)) if b"null" in text else text
+
+    def validate(self, data: bytes) -> None:
+        """Raise ValueError unless the data fits its schema. It blocks to fetch a JSON Schema's references."""
+        value = self.decode(data)
+        if self._reader(data).is_json:
+            if (schema_id := _schema_id(data)) not in self._validators:
+                schema = self._client.by_id(schema_id)
+                self._validators[schema_id] = self._compile(schema_id, schema, {"JSON": JsonFormat})
+            self._validators[schema_id].encode(value)
+
+
+def _time_text(value: object) -> str:
+    if not isinstance(value, Ticks):
+        raise ValueError(f"a {type(value).__name__} cannot be written as JSON")
+    return moment_text(Moment(value.kind, value * value.unit_ns))
+
+
+_encode = msgspec.json.Encoder(decimal_format="number", enc_hook=_time_text).encode
