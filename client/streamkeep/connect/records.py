@@ -10,6 +10,12 @@ from typing import Generic, NamedTuple, TypeVar
 OffsetT = TypeVar("OffsetT")
 
 
+class JsonKey(bytes):
+    """A key that was decoded through a schema registry, and is therefore known to be JSON."""
+
+    __slots__ = ()
+
+
 @dataclass(slots=True)
 class Record:
     """A record that a source yields or a sink receives. A value of None is a tombstone. For a sink,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
@@ -11,13 +12,17 @@ from typing import Any
 from streamkeep.connect.connector import PlannedSink, TransactionalSink
 from streamkeep.connect.errors import Rejected, Unavailable
 from streamkeep.connect.records import Partition, Range, Record, size_of
+from streamkeep.connect.schemas import SchemaDecoder, schema_decoder
 from streamkeep.connect.settings.factory import Factory
+from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.tasks.bisection import TRIES, Bisector
 from streamkeep.connect.tasks.dead_letters import DeadLetters, FailedRecord, transform_all
 from streamkeep.connect.tasks.progress import Progress, error_text
 from streamkeep.connect.tasks.sink_consumer import offset_of
 
 _RETRY_WAIT_S = 0.1
+_RECORDS_PER_TURN = 1_000
+"""Decoding a whole flush at once could hold up the heartbeats for longer than the session lasts."""
 
 
 class SinkWriter:
@@ -31,9 +36,11 @@ class SinkWriter:
         self._dead_letters = dead_letters
         self._opened = AsyncExitStack()
         self._encoded: object = None
+        self._decoder: SchemaDecoder | None = None
 
     async def open(self) -> None:
         self.sink = await self._opened.enter_async_context(self._factory.opened(self._progress.context))
+        self._decoder = self._decoder or schema_decoder(self.sink, self._progress.context)
 
     async def aclose(self) -> None:
         await self._opened.aclose()
@@ -41,7 +48,7 @@ class SinkWriter:
     async def write(
         self, span: Range, originals: Sequence[Record], commit_plan: Callable[[], Awaitable[None]]
     ) -> None:
-        records, bad = transform_all(self._factory.transforms, originals)
+        records, bad = await self._transformed(originals)
         await self._send_to_dead_letters(bad)
         bisector = Bisector(self._call, partial(self._reject, originals), self._recover)
         if not isinstance(self.sink, PlannedSink):
@@ -58,6 +65,20 @@ class SinkWriter:
             await self.sink.store(span, encoded)
         self._progress.records += len(records)
         self._progress.bytes += size_of(records)
+
+    async def _transformed(self, originals: Sequence[Record]) -> tuple[list[Record], list[FailedRecord]]:
+        """Decode and transform the records. Those that fail are returned as they are stored."""
+        if self._decoder is None:
+            return transform_all(self._factory.transforms, originals)
+        await self._decoder.fetch_schemas(originals)
+        transforms: list[Transform] = [self._decoder, *self._factory.transforms]
+        records, bad = [], []
+        for start in range(0, len(originals), _RECORDS_PER_TURN):
+            good, failed = transform_all(transforms, originals[start : start + _RECORDS_PER_TURN])
+            records += good
+            bad += failed
+            await asyncio.sleep(0)
+        return records, bad
 
     def _copied_end(self, partition: Partition) -> int:
         """Return the offset below which the partition's records came from another cluster."""

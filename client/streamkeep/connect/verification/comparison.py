@@ -18,6 +18,8 @@ from streamkeep.connect.control.log import ControlLog
 from streamkeep.connect.control.operations import live_workers, task_views
 from streamkeep.connect.errors import Refused, Unavailable
 from streamkeep.connect.records import Record, size_of
+from streamkeep.connect.schemas import schema_decoder
+from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.tasks.runtime import Runtime
 from streamkeep.connect.tasks.sink_consumer import records_of
 from streamkeep.connect.verification.ledger import Kind, Ledger
@@ -81,7 +83,9 @@ class Comparison:
                 f"verify supports the postgres and sql connectors, not {self._runtime.definition.connector}"
             )
         topics = await self._sink_topics()
-        async with aclosing(connector.compared_tables(topics, factory.transforms)) as tables:
+        decoder = schema_decoder(connector, self._runtime.context())
+        transforms: list[Transform] = [decoder, *factory.transforms] if decoder else factory.transforms
+        async with aclosing(connector.compared_tables(topics, transforms)) as tables:
             return [await self._compare(table) async for table in tables]
 
     async def _sink_topics(self) -> list[str]:

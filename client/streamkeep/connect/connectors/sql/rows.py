@@ -11,6 +11,8 @@ import msgspec
 
 from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.sql.settings import Settings
+from streamkeep.connect.records import JsonKey
+from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.times import TimeError
 
 Fields: TypeAlias = dict[str, bytes]
@@ -83,7 +85,9 @@ def parse(position: int, record: Record) -> Entry:
     try:
         return Entry(position, record.key, None if record.value is None else _fields(record.value))
     except _BAD_VALUE as error:
-        raise Rejected(f"the value is not a JSON object: {error}", position) from error
+        raise Rejected(
+            f"the value is not a JSON object: {error}{registry_hint(record.value)}", position
+        ) from error
 
 
 def key_fields(
@@ -101,7 +105,7 @@ def key_fields(
     if not (is_whole and (is_json or settings.key_format == "value")) and (found := _members(key, columns)):
         return found
     if is_whole:
-        if settings.key_format == "json" or (is_json and _is_json(key)):
+        if settings.key_format == "json" or isinstance(key, JsonKey) or (is_json and _is_json(key)):
             return {columns[0]: key}
         with suppress(UnicodeDecodeError):
             return {columns[0]: msgspec.json.encode(key.decode())}
@@ -158,7 +162,7 @@ def _other_key(table: Table, key: bytes, settings: Settings) -> tuple[object] | 
             fields = _fields(key)
             (value,) = _fields(fields["payload"]).values() if "payload" in fields else fields.values()
             return (column.convert(value),)
-        is_typed = key.startswith(b'"') or column.kind == "untyped"
+        is_typed = (key.startswith(b'"') or column.kind == "untyped") and not isinstance(key, JsonKey)
         if settings.key_format == "plain" and is_typed and not members:
             return (column.convert(key),)
     return None

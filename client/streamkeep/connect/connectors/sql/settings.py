@@ -9,11 +9,12 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from streamkeep.connect import Secret
+from streamkeep.connect.schemas import RegistrySettings
 from streamkeep.datatypes.times import check_formats
 
 
 @dataclass
-class Settings:
+class Settings(RegistrySettings):
     url: Secret
     """`postgresql://user:password@host/database`, `sqlite:///file.db`, or another SQLAlchemy URL."""
     table: str = "{topic}"
@@ -38,6 +39,7 @@ class Settings:
     types: Literal["basic", "full"] = "basic"
     """PostgreSQL: with `basic`, `auto_create` makes a text column for every string. With `full`, a new column
     has the type that the records' writer published, or else an inferred one, such as `timestamptz` or `uuid`.
+    `schema_registry` implies `full`, in SQLite too.
     """
     ignore_unknown_fields: bool = False
     """Drop fields that have no column, instead of rejecting the record."""

@@ -16,6 +16,7 @@ from streamkeep.connect.connectors.sql.engine import translated_errors
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.verification import SinkTable, UncreatedTable
 from streamkeep.connect.connectors.sql.writer import Writer
+from streamkeep.connect.schemas import check_registry
 from streamkeep.connect.settings.transforms import Transform
 from streamkeep.connect.verification.tables import ComparedTable
 from streamkeep_common.seams.real.workers import RealWorker, RealWorkers
@@ -51,6 +52,7 @@ class Sql(Settings, TransactionalSink):
                     await thread.close()
 
     async def check(self) -> None:
+        await check_registry(self, self.context)
         routed = await self._routed_topics()
         await self._open_and_run(lambda writer: writer.check(routed))
 

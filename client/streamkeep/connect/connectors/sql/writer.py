@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -32,6 +33,7 @@ from streamkeep.connect.connectors.sql.rows import (
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
 from streamkeep.datatypes.batches import full_types
+from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.values import decode_object
 
 log = logging.getLogger(__name__)
@@ -55,6 +57,10 @@ _FULL_TYPES: dict[str, sa.types.TypeEngine[Any]] = {
     **dict.fromkeys(("double", "float"), sa.Numeric()),
 }
 """PostgreSQL's types for what JSON writes as strings. Times with nanoseconds stay text, which keeps them."""
+_SQLITE_TYPES: dict[str, sa.types.TypeEngine[Any]] = {
+    **{kind: _FULL_TYPES[kind] for kind in ("decimal", "date", "timestamp", "local_timestamp", "binary")},
+    **dict.fromkeys(("double", "float"), sa.Double()),
+}
 
 NewTypes = Mapping[str, sa.types.TypeEngine[Any]]
 
@@ -230,12 +236,15 @@ class Writer:
     ) -> NewTypes:
         """Return the types for new columns that their JSON values alone do not give."""
         fields = {field for entry in entries for field in entry.fields or ()}
-        is_wanted = self._settings.types == "full" and self._engine.name == "postgresql"
+        database, has_schemas = self._engine.name, self._settings.schema_registry is not None
+        is_wanted = has_schemas and database in _DIALECTS
+        is_wanted |= self._settings.types == "full" and database == "postgresql"
         if not is_wanted or (table and all(map(table.column_of, fields))):
             return {}
         own = [records[entry.position] for entry in entries]
         types = full_types(lambda: ((decode_object(each.value), each.headers) for each in own if each.value))
-        return {name: _FULL_TYPES[each.kind] for name, each in types.items() if each.kind in _FULL_TYPES}
+        chosen = {name: _full_type(each, database) for name, each in types.items()}
+        return {name: each for name, each in chosen.items() if each is not None}
 
     def _extend(
         self,
@@ -313,6 +322,14 @@ class Writer:
         if not self._settings.auto_create:
             raise Unavailable(f"{path} does not exist; create it, or set auto_create = true")
         return True
+
+
+def _full_type(column_type: ColumnType, database: str) -> sa.types.TypeEngine[Any] | None:
+    if database == "postgresql":
+        return _FULL_TYPES.get(column_type.kind)
+    if column_type.kind == "decimal" and (column_type.size or (0,))[0] > sys.float_info.dig:
+        return sa.Text()  # SQLite stores a NUMERIC as a double.
+    return _SQLITE_TYPES.get(column_type.kind)
 
 
 def _require(statements: Sequence[str]) -> None:

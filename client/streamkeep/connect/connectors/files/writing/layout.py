@@ -12,6 +12,8 @@ from typing import Any, NamedTuple
 
 from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.files.writing.paths import Level, folder_of
+from streamkeep.connect.records import JsonKey
+from streamkeep.connect.schemas import registry_hint
 from streamkeep.datatypes.batches import full_types
 from streamkeep.datatypes.columns import (
     CONVERSION_ERRORS,
@@ -21,7 +23,7 @@ from streamkeep.datatypes.columns import (
 )
 from streamkeep.datatypes.declarations import TEXT, ColumnType, parse_type
 from streamkeep.datatypes.times import TimeError, TimeFormats, format_of, iso_text, time_of_ms
-from streamkeep.datatypes.values import decode_object
+from streamkeep.datatypes.values import decode, decode_object
 
 MAX_COLUMNS = 1_000
 _MAX_DEPTH = 200
@@ -107,7 +109,7 @@ class Layout:
         try:
             row = {} if record.value is None else decode_object(record.value)
         except ValueError:
-            raise ValueError("the value is not a JSON object") from None
+            raise ValueError(f"the value is not a JSON object{registry_hint(record.value)}") from None
         if taken := self._metadata.keys() & row.keys():
             raise ValueError(
                 f"the field {min(taken)!r} is a metadata column; rename it or set metadata = false"
@@ -134,6 +136,8 @@ class Layout:
 def _metadata_of(record: Record) -> dict[str, Any]:
     timestamp = iso_text(time_of_ms(record.timestamp_ms), "milliseconds")
     key = None if record.key is None else record.key.decode(errors="backslashreplace")
+    if isinstance(record.key, JsonKey) and record.key.startswith(b'"'):
+        key = decode(record.key)
     return dict(
         zip(_METADATA, (key, record.partition, record.offset, timestamp, record.value is None), strict=True)
     )

@@ -14,6 +14,7 @@ from streamkeep.connect.connectors.files.extras import require_parquet
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.layout import Contents, Layout
 from streamkeep.connect.connectors.files.writing.paths import StoredFile, path_of, stored_files
+from streamkeep.connect.schemas import RegistrySettings, check_registry
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.times import check_formats
 from streamkeep.datatypes.values import as_text, encode, without_formula
@@ -36,7 +37,7 @@ class Destination(Protocol):
 
 
 @dataclass(kw_only=True)
-class PartitionedSink(PlannedSink[Contents]):
+class PartitionedSink(RegistrySettings, PlannedSink[Contents]):
     """The base class of sinks that write files in Hive-style folders. Each range of a topic partition's
     offsets becomes one file in every folder that `partition_by` assigns its records to.
     """
@@ -55,7 +56,8 @@ class PartitionedSink(PlannedSink[Contents]):
     """
     types: Literal["basic", "full"] = "basic"
     """Parquet: with `basic`, a field that is not in `columns` is a number, a boolean or text. With `full`, it
-    has the type that its writer published, or else one that is inferred as for `streamctl sql`."""
+    has the type that its writer published, or else one that is inferred as for `streamctl sql`.
+    `schema_registry` implies `full`."""
     time_format: str | dict[str, str] | None = None
     """The format of times that are neither ISO 8601 nor epoch milliseconds: a unit such as `seconds`, or a
     `strptime` format. Give one for all time fields in `columns` and `partition_by`, or a table of formats by
@@ -101,7 +103,7 @@ class PartitionedSink(PlannedSink[Contents]):
             metadata=self.metadata,
             tabular=self.format != "jsonl",
             time_formats=self.time_format,
-            has_full_types=self.types == "full" and self.format == "parquet",
+            has_full_types=(self.types == "full" or bool(self.schema_registry)) and self.format == "parquet",
         )
         self._destination = self.destination()
         is_gzipped = self.compression == "gzip" and self.format != "parquet"
@@ -122,6 +124,7 @@ class PartitionedSink(PlannedSink[Contents]):
     async def check(self) -> None:
         """Raise if a required library is missing or the destination cannot be used."""
         await self.open()
+        await check_registry(self, self.context)
         await self._destination.check()
 
     def batching(self) -> Batching:

@@ -1,0 +1,127 @@
+"""Lets a sink read keys and values that were written through a schema registry.
+
+The settings are the sink's own, not those of every connector, so that a worker of an earlier release refuses
+them. It would ignore a new setting of the definition, and then reject every record.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from streamkeep.connect.connector import Secret
+from streamkeep.connect.context import Context
+from streamkeep.connect.errors import Refused, Rejected
+from streamkeep.connect.records import JsonKey, Record
+from streamkeep.datatypes.declarations import ANY, TYPES_HEADER, ColumnType, types_header
+
+if TYPE_CHECKING:
+    from streamkeep.serializers.registry.json_reader import JsonReader
+
+TIMEOUT_MS = 3_000
+"""How long a request is retried. The task's own retries then take over, and show in its status."""
+
+_PLAIN_KEYS = "; if the keys have no schema, set schema_registry_keys = false"
+
+
+@dataclass(kw_only=True)
+class RegistrySettings:
+    """The settings of a sink that can decode records through a schema registry."""
+
+    schema_registry: str | None = None
+    """The URL of a schema registry. Avro, Protobuf and JSON Schema records are then decoded before the
+    transforms. Records without a schema id are read as JSON."""
+    schema_registry_keys: bool = True
+    """Also decode the keys that start with a schema id. Turn it off for binary keys, such as Java's longs."""
+    schema_registry_user: str | None = None
+    """Log in to the registry as this user."""
+    schema_registry_password: Secret | None = None
+    """That user's password."""
+    schema_registry_token: Secret | None = None
+    """A bearer token for the registry, instead of a user."""
+    schema_registry_ca_file: str | None = None
+    """CA certificates to trust for the registry instead of the system's."""
+
+
+class SchemaDecoder:
+    """A transform that turns registry values into JSON, and publishes their types in the record's header.
+
+    It raises Rejected only if the record is at fault, and SchemaRegistryError if the registry is.
+    """
+
+    def __init__(self, reader: JsonReader, *, decodes_keys: bool) -> None:
+        self._reader = reader
+        self._decodes_keys = decodes_keys
+        self._headers: dict[int, tuple[ColumnType, tuple[str, bytes]]] = {}
+        """The header of each type, by the type's identity, because hashing a nested type is slow."""
+
+    async def check(self) -> None:
+        await self._reader.check_access()
+
+    async def fetch_schemas(self, records: Sequence[Record]) -> None:
+        keys = [each.key for each in records] if self._decodes_keys else []
+        await self._reader.fetch_schemas([*keys, *(each.value for each in records)])
+
+    def __call__(self, record: Record) -> Record:
+        if self._decodes_keys and record.key and self._reader.schema_id(record.key):
+            record.key = JsonKey(self._decode(record.key, "key", _PLAIN_KEYS)[1])
+        if record.value and self._reader.schema_id(record.value):
+            column_type, record.value = self._decode(record.value, "value", "")
+            if column_type.members:
+                others = [each for each in record.headers if each[0] != TYPES_HEADER]
+                record.headers = [*others, self._header(column_type)]
+        return record
+
+    def _decode(self, data: bytes, part: str, hint: str) -> tuple[ColumnType, bytes]:
+        try:
+            return self._reader.to_json(data)
+        except ValueError as error:
+            raise Rejected(f"the {part} cannot be decoded: {error}{hint}") from None
+
+    def _header(self, column_type: ColumnType) -> tuple[str, bytes]:
+        if id(column_type) not in self._headers:
+            self._headers[id(column_type)] = column_type, types_header(_declarable(column_type).members)
+        return self._headers[id(column_type)][1]
+
+
+def schema_decoder(sink: object, context: Context) -> SchemaDecoder | None:
+    """Return the decoder that a sink's settings ask for, if any, without connecting. Raises Refused."""
+    if not isinstance(sink, RegistrySettings):
+        return None
+    access = {
+        "user": sink.schema_registry_user,
+        "password": sink.schema_registry_password,
+        "token": sink.schema_registry_token,
+        "ca_file": sink.schema_registry_ca_file and context.policy.checked_file(sink.schema_registry_ca_file),
+    }
+    if sink.schema_registry is None:
+        if given := [name for name, value in access.items() if value is not None]:
+            raise Refused(f"setting 'schema_registry_{given[0]}' needs 'schema_registry'")
+        return None
+    try:
+        from streamkeep.serializers.registry.json_reader import JsonReader
+
+        reader = JsonReader(sink.schema_registry, **access, timeout_ms=TIMEOUT_MS)
+    except (ModuleNotFoundError, ValueError) as error:
+        raise Refused(f"setting 'schema_registry': {error}") from None
+    return SchemaDecoder(reader, decodes_keys=sink.schema_registry_keys)
+
+
+async def check_registry(sink: RegistrySettings, context: Context) -> None:
+    """Raise if the sink has a registry that it cannot use."""
+    if decoder := schema_decoder(sink, context):
+        await decoder.check()
+
+
+def registry_hint(value: bytes | None) -> str:
+    """Return advice to append to the error about a value that is not JSON, if it seems to have a schema."""
+    has_id = value is not None and len(value) >= 5 and value.startswith(b"\0\0") and any(value[:5])
+    return "; it starts with a schema id, so set schema_registry" if has_id else ""
+
+
+def _declarable(column_type: ColumnType) -> ColumnType:
+    """Leave structs without members to inference, because a header cannot declare them."""
+    if column_type.kind == "struct" and not column_type.children:
+        return ANY
+    return column_type._replace(children=tuple(map(_declarable, column_type.children)))

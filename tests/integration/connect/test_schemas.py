@@ -1,0 +1,124 @@
+"""Sinks decode registry records with their types, and never blame a record for the registry's failure."""
+
+import asyncio
+import json
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pyarrow.parquet as pq
+import pytest
+
+from streamkeep import Producer
+from streamkeep.connect import Refused, schemas, testing
+from streamkeep.serializers import SchemaRegistryError
+from tests.connectors.sql.delivery import SqliteFile
+from tests.support import sales
+from tests.support.cli.connect import Operator
+from tests.support.schema_registry import MockRegistry
+
+
+@pytest.fixture
+def registry():
+    with MockRegistry() as registry:
+        yield registry
+
+
+@pytest.fixture
+def sink(cluster, registry):
+    async def sink(connector, records, **config):
+        topic = await cluster.topic(partitions=1)
+        async with Producer(cluster.bootstrap) as producer:
+            for key, value in records:
+                await producer.send(topic, value, key=key)
+        settings = {"name": topic, "connector": connector, "topics": [topic], "dead_letters": f"{topic}.dead"}
+        return settings | {"config": {"schema_registry": registry.url, **config}}
+
+    return sink
+
+
+def json_rows(folder):
+    return [
+        json.loads(line) for file in sorted(folder.rglob("*.jsonl")) for line in file.read_text().splitlines()
+    ]
+
+
+@pytest.mark.parametrize("kind", sales.KINDS)
+async def test_parquet_has_the_types_of_the_schema(cluster, registry, sink, tmp_path, kind):
+    records = [(sales.key(registry, "tea"), sales.sale(registry, kind))]
+    await testing.run_once(cluster.bootstrap, await sink("objects", records, url=str(tmp_path)))
+    (file,) = tmp_path.rglob("*.parquet")
+    (row,) = pq.ParquetFile(file).read(["_key", *sales.FIELDS]).to_pylist()
+    at = datetime(2024, 3, 25, 8, tzinfo=UTC)
+    assert list(row.values()) == ["tea", "007", Decimal(sales.PRICE), at, b"\0\xff", ["a"]]
+
+
+async def test_nanoseconds_and_columns_without_values_keep_their_types(cluster, registry, sink, tmp_path):
+    fields = {
+        "at": {"type": "long", "logicalType": "timestamp-nanos"},
+        "day": ["null", {"type": "int", "logicalType": "date"}],
+        "rate": "double",
+        "empty": {"type": "record", "name": "Empty", "fields": []},
+    }
+    schema = {"type": "record", "name": "R", "fields": [{"name": it, "type": fields[it]} for it in fields]}
+    value = sales.encoded(registry, schema, '{"at":1,"day":null,"rate":"NaN","empty":{}}')
+    definition = await sink("files-sink", [(None, value)], path=str(tmp_path), format="parquet")
+    await testing.run_once(cluster.bootstrap, definition)
+    table = pq.ParquetFile(next(tmp_path.rglob("*.parquet"))).read()
+    assert list(map(str, table.schema.types[:3])) == ["timestamp[ns, tz=UTC]", "date32[day]", "double"]
+    assert table["at"].cast("int64").to_pylist() == [1]
+
+
+@pytest.mark.parametrize("ids", [("a", '"b"'), (1, 2)])
+def test_decoded_keys_upsert_and_delete_rows_that_verify_accepts(cluster, registry, sink, tmp_path, ids):
+    database, value = SqliteFile(tmp_path / "copy.db"), sales.sale(registry)
+    gone, kept = (sales.key(registry, each) for each in ids)
+    config = {"url": database.url, "table": "sales", "key": ["id"], "auto_create": True}
+    definition = asyncio.run(sink("sql", [(gone, value), (kept, value), (gone, None)], **config))
+    asyncio.run(testing.run_once(cluster.bootstrap, definition))
+    assert database.sql("select id, item, price, raw from sales") == [(ids[1], "007", sales.PRICE, b"\0\xff")]
+    lines = [f"{name} = {json.dumps(each)}" for name, each in definition.items() if name != "config"]
+    lines += ["[config]", *(f"{name} = {json.dumps(each)}" for name, each in definition["config"].items())]
+    (file := tmp_path / "sink.toml").write_text("\n".join(lines))
+    assert "No differences" in Operator(tmp_path, cluster.bootstrap)("verify", str(file)).err
+
+
+async def test_transforms_see_json_and_dead_letters_keep_the_stored_bytes(cluster, registry, sink, tmp_path):
+    good, unknown = sales.sale(registry), (99).to_bytes(5) + b"abc"
+    uncastable = sales.encoded(registry, sales.AVRO, sales.SALE.replace("007", "tea"))
+    bad = [
+        (None, good[:-3]),
+        (None, unknown),
+        (unknown, good),
+        (None, uncastable),
+        (None, sales.key(registry, 1)),
+    ]
+    definition = await sink("files-sink", [(b"k", good), *bad, (None, b'{"item":"8"}')], path=str(tmp_path))
+    await testing.run_once(
+        cluster.bootstrap, definition | {"transform": {"type": "cast", "fields": {"item": "int"}}}
+    )
+    assert [each["item"] for each in json_rows(tmp_path)] == [7, 8]
+    assert [(each.key, each.value) for each in await cluster.records(definition["dead_letters"])] == bad
+
+
+@pytest.mark.parametrize("status", [0, 503, 401, 404])
+async def test_a_failing_registry_rejects_no_record(
+    cluster, registry, sink, tmp_path, monkeypatch, *, status
+):
+    monkeypatch.setattr(schemas, "TIMEOUT_MS", 50)
+    definition = await sink("files-sink", [(None, sales.sale(registry))], path=str(tmp_path))
+    registry.status = status
+    for attempt in (testing.check, testing.run_once):
+        with pytest.raises(SchemaRegistryError, match="schema registry at"):
+            await attempt(cluster.bootstrap, definition)
+    registry.status = None
+    await testing.run_once(cluster.bootstrap, definition)
+    assert (len(json_rows(tmp_path)), await cluster.records(definition["dead_letters"])) == (1, [])
+
+
+async def test_without_the_setting_a_sink_decodes_nothing_and_says_what_to_set(
+    cluster, registry, sink, tmp_path
+):
+    definition = await sink("files-sink", [(None, sales.sale(registry))], path=str(tmp_path))
+    del definition["config"]["schema_registry"], definition["dead_letters"]
+    with pytest.raises(Refused, match=r"not a JSON object; .* set schema_registry"):
+        await testing.run_once(cluster.bootstrap, definition)
