@@ -34,6 +34,10 @@ SECTIONS = {
         "produce": LazyCommand("streamctl.commands.produce.command:produce", "Send lines to a topic."),
         "consume": LazyCommand("streamctl.commands.consume.command:consume", "Print the records of a topic."),
         "sql": LazyCommand("streamctl.commands.sql:sql", "Query topics with SQL."),
+        "schema": LazyCommand(
+            "streamctl.commands.schema.command:schema",
+            "Register, check, compare and move the schemas of a schema registry.",
+        ),
         "topic": LazyCommand(
             "streamctl.commands.topic.command:topic", "Create, list, describe, alter and delete topics."
         ),

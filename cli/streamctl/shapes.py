@@ -177,6 +177,44 @@ _QUOTA: Shape = {
     "connections": "number?",
 }
 
+_VERSION: dict[str, Shape] = {
+    "subject": "text",
+    "version": "number?",
+    "id": "number?",
+    "type": "text?",
+    "deleted": "flag?",
+}
+_SCHEMA_SHAPES: dict[str, Shape] = {
+    "schema list": [_VERSION],
+    "schema get": {
+        **_VERSION,
+        "subject": "text?",
+        "schema": "text",
+        "references": [{"name": "text", "subject": "text", "version": "number"}],
+    },
+    "schema register": {"subject": "text", "version": "number", "id": "number", "created": "flag"},
+    "schema check": {"subject": "text", "compatible": "flag", "new_subject": "flag", "reasons": ["text"]},
+    "schema diff": {"subject": "text", "old": "number", "new": "number?", "lines": ["text"]},
+    "schema delete": {"subject": "text", "versions": _IDS, "permanent": "flag"},
+    "schema config": {"subject": "text?", "compatibility": "text?", "inherited": "flag"},
+    "schema mode": {"subject": "text?", "mode": "text?", "inherited": "flag"},
+    "schema verify": {
+        "topic": "text",
+        "records": "number",
+        "invalid": "number",
+        "schemas": [{"id": "number", "records": "number"}],
+        "problems": [{"partition": "number", "offset": "number", "part": "text", "problem": "text"}],
+    },
+    "schema import": {
+        "subjects": "number",
+        "versions": "number",
+        "ids": "number",
+        "copied": "number",
+        "changes": ["text"],
+        "problems": ["text"],
+    },
+    "schema export": {"file": "text", "subjects": "number", "versions": "number", "ids": "number"},
+}
 ACCESS_SHAPES: dict[str, Shape] = {
     "user list": [_USER],
     "user create": _USER,
@@ -534,6 +572,7 @@ SHAPES: Mapping[str, Shape] = {
         "file": "text",
     },
     **ACCESS_SHAPES,
+    **_SCHEMA_SHAPES,
     "bench produce": _bench("acknowledged"),
     "bench consume": _bench("batch"),
     "bench latency": _bench("acknowledged", "read"),

@@ -10,6 +10,10 @@ from streamkeep import ConsumedBatch, Consumer
 from streamkeep_common.seams.real.clock import RealClock
 
 
+class StalledError(CommandError):
+    """No record arrives although more are available."""
+
+
 class Stall:
     """Detects that an operation has made no progress for `timeout_s`. The timer starts on construction."""
 
@@ -61,12 +65,12 @@ async def next_batch(
         timer.cancel()
 
 
-def stalled(how_long: str, option: str | None) -> CommandError:
+def stalled(how_long: str, option: str | None) -> StalledError:
     """Return the error to raise when no record arrives although more are available.
 
     Without an error, the user could mistake the incomplete output for all of the data.
     """
-    return CommandError(
+    return StalledError(
         f"no record arrived {how_long} although more are available; check with `streamctl topic "
         f"describe` that every partition has a leader{f', or raise {option}' if option else ''}",
         ExitCode.UNAVAILABLE,

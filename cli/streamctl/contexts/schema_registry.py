@@ -1,10 +1,11 @@
-"""Decodes records for display through the schema registry of the selected context."""
+"""Creates the clients of a context's schema registry, which decode, encode and manage schemas."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from streamctl.errors import CommandError, ExitCode
@@ -13,10 +14,12 @@ from streamkeep_common.security.credentials import read_secret
 
 if TYPE_CHECKING:
     from streamkeep.serializers.registry import JsonView
+    from streamkeep.serializers.registry.admin import RegistryAdmin
+    from streamkeep.serializers.registry.json_reader import JsonReader
     from streamkeep.serializers.registry.json_writer import JsonWriter
 
 TIMEOUT_MS = 10_000
-_WRITER_TIMEOUT_MS = 3_000
+_SHORT_TIMEOUT_MS = 3_000
 
 
 class Serializers(TypedDict):
@@ -42,9 +45,36 @@ def json_views(options: Mapping[str, str]) -> Serializers:
     return {"key_serializer": view.for_keys(), "value_serializer": view}
 
 
-def json_writer(options: Mapping[str, str]) -> JsonWriter:
+def required_registry(options: Mapping[str, str], *, has_flag: bool = False) -> Mapping[str, str]:
+    """Return the options unchanged. Raises CommandError if they name no registry, or the extra is missing."""
+    if not options.get("schema_registry"):
+        ways = "`streamctl dev` starts one, and `streamctl context add --schema-registry URL` names one"
+        flag = "; or pass --schema-registry URL" if has_flag else ""
+        raise CommandError(f"no schema registry is configured for this cluster; {ways}{flag}", ExitCode.USAGE)
+    with _registry_errors():
+        import_module("streamkeep.serializers.registry")
+    return options
+
+
+def registry_admin(options: Mapping[str, str], timeout_ms: int = _SHORT_TIMEOUT_MS) -> RegistryAdmin:
+    """Return the client that lists and changes subjects. Raises CommandError."""
+    with _registry_errors("the schema registry's options are invalid"):
+        from streamkeep.serializers.registry.admin import RegistryAdmin
+
+        return RegistryAdmin(**_arguments(options), timeout_ms=timeout_ms)
+
+
+def json_reader(options: Mapping[str, str], timeout_ms: int) -> JsonReader:
+    """Return the object that decodes data which must have a schema. Raises CommandError."""
+    with _registry_errors("the schema registry's options are invalid"):
+        from streamkeep.serializers.registry.json_reader import JsonReader
+
+        return JsonReader(**_arguments(options), timeout_ms=timeout_ms)
+
+
+def json_writer(options: Mapping[str, str], timeout_ms: int = _SHORT_TIMEOUT_MS) -> JsonWriter:
     """Return the object that encodes typed JSON through the schema registry. Raises CommandError."""
-    return _cached_writer(**options)
+    return _cached_writer(timeout_ms, **options)
 
 
 @cache
@@ -60,11 +90,11 @@ def _cached_view(**options: str) -> JsonView:
 
 
 @cache
-def _cached_writer(**options: str) -> JsonWriter:
+def _cached_writer(timeout_ms: int, /, **options: str) -> JsonWriter:
     with _registry_errors():
         from streamkeep.serializers.registry.json_writer import JsonWriter
 
-        return JsonWriter(**_arguments(options), timeout_ms=_WRITER_TIMEOUT_MS)
+        return JsonWriter(**_arguments(options), timeout_ms=timeout_ms)
 
 
 def _arguments(options: Mapping[str, str]) -> dict[str, Any]:
@@ -78,10 +108,10 @@ def _arguments(options: Mapping[str, str]) -> dict[str, Any]:
 
 
 @contextmanager
-def _registry_errors() -> Iterator[None]:
+def _registry_errors(problem: str = "the context's schema registry is invalid") -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
         raise CommandError(str(error)) from None
     except (ValueError, OSError) as error:
-        raise CommandError(f"the context's schema registry is invalid: {error}", ExitCode.USAGE) from None
+        raise CommandError(f"{problem}: {error}", ExitCode.USAGE) from None

@@ -187,6 +187,7 @@ ASKING = {
     "produce": "t",
     "consume": "t",
     "sql": "show",
+    "schema verify": "t --schema-registry http://127.0.0.1:1",
     "cluster describe": "",
     "cluster features": "",
     "cluster health": "",

@@ -20,6 +20,7 @@ from streamctl.ui.output import note
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamctl.commands.consume.consuming import Sink, Spans
+    from streamctl.contexts.schema_registry import Serializers
     from streamctl.formats.matching import Pattern
     from streamctl.selection.last_records import Offsets
     from streamctl.selection.offset_grammar import OffsetRange
@@ -188,7 +189,7 @@ def consume(invocation: Invocation, /, **asked: Any) -> None:
     offset_range, choice = reading.offset_range(), reading.choice()
     sink = reading.sink(invocation)
     read = _consume if reading.group is None else _consume_in_group
-    with _reporting_count(sink):
+    with _reporting_count(sink), _blaming_registry(reading.serializers(invocation)):
         run(read(invocation, reading, choice, offset_range, sink), for_reader=True)
 
 
@@ -201,6 +202,20 @@ def _reporting_count(sink: Sink) -> Iterator[None]:
         note(sink.summary())
         raise
     note(sink.summary())
+
+
+@contextmanager
+def _blaming_registry(serializers: Serializers) -> Iterator[None]:
+    """Fail with the real cause if reading stalls because records wait for their schema."""
+    from streamctl.stalls import StalledError
+
+    try:
+        yield
+    except StalledError:
+        if outage := getattr(serializers["value_serializer"], "outage", ""):
+            hint = "records cannot be decoded without it; --raw prints them as they are stored"
+            raise CommandError(f"{outage}; {hint}", ExitCode.UNAVAILABLE) from None
+        raise
 
 
 async def _consume(

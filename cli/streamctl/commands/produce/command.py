@@ -12,7 +12,7 @@ import click
 
 from streamctl.commands.produce.options import FRAMINGS, LINES, ProduceOptions
 from streamctl.completion import topics as complete_topic
-from streamctl.invocation import Invocation, cluster_options, named_values, pass_invocation
+from streamctl.invocation import F, Invocation, cluster_options, named_values, pass_invocation
 from streamctl.text import counted
 from streamctl.ui.output import emit, note
 
@@ -68,6 +68,10 @@ has the current time, and is partitioned by its key.
 A record keeps the timestamp in its line, and retention is based on that timestamp. To copy a topic, use the
 same partitions and retention_ms as the original, as `topic create --like` does.
 
+With --schema, each value is JSON as `consume` prints it, and is encoded with that subject's Avro, Protobuf or
+JSON Schema from the context's schema registry. Bytes are base64, and times are ISO 8601. A value is stored
+exactly or refused: an unknown field, or a number that would be rounded, makes the line invalid.
+
 The command stops at the first invalid line and reports its number. All earlier lines are delivered.
 
 \b
@@ -77,10 +81,22 @@ streamctl produce --file day.txt -z zstd log
 streamctl produce --file a.json --framing whole -k a docs
 echo '{"key": "UA", "value": null}' |
   streamctl produce --json flights
+streamctl produce --schema jobs-value --file a.jsonl jobs
 streamctl topic create copy --like flights
 streamctl consume -e -o json flights |
   streamctl produce --json copy
 """
+
+
+def _schema_options(command: F) -> F:
+    for prefix, part in (("key-", "keys"), ("", "values")):
+        for name, metavar, kind, text in (
+            ("message", "NAME", str, f"The Protobuf message type of the {part}, if the schema has several."),
+            ("schema-version", "N", click.IntRange(min=1), f"The version for the {part}.  [default: latest]"),
+            ("schema", "SUBJECT", str, f"The {part} are JSON; encode them with this subject's schema."),
+        ):
+            command = click.option(f"--{prefix}{name}", metavar=metavar, type=kind, help=text)(command)
+    return command
 
 
 @click.command(help=HELP)
@@ -156,6 +172,7 @@ streamctl consume -e -o json flights |
     show_default=True,
     help=f"Compression codec for batches: {', '.join(CODECS)}.",
 )
+@_schema_options
 @cluster_options
 @pass_invocation
 def produce(invocation: Invocation, /, *, file: Path | None, **asked: Any) -> None:
@@ -164,6 +181,10 @@ def produce(invocation: Invocation, /, *, file: Path | None, **asked: Any) -> No
 
     sending = ProduceOptions(**asked)
     sending.check()
+    if sending.schema or sending.key_schema:
+        from streamctl.commands.produce.schemas import with_schemas
+
+        sending = with_schemas(invocation, sending)
     with nullcontext(sys.stdin.buffer) if file is None else file.open("rb") as source:
         sender = run(_produce(invocation, sending, source.fileno()))
     if invocation.is_data:
@@ -200,7 +221,7 @@ async def _produce(invocation: Invocation, sending: ProduceOptions, descriptor: 
         with bytes_bar(size_of(descriptor)) as advance:
             sender = RecordSender(
                 producer,
-                reader,
+                sending.with_encoding(reader),
                 destination,
                 skip_bad=sending.skip_bad,
                 retention=retention,

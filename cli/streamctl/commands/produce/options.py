@@ -13,6 +13,7 @@ from streamctl.ui.output import note
 if TYPE_CHECKING:
     from streamctl.commands.produce.destination import Destination
     from streamctl.formats.rows import RowsReader
+    from streamctl.formats.schema_rows import Encoder
     from streamkeep.producer.options import Compression
 
 LINES, WHOLE = "lines", "whole"
@@ -37,6 +38,14 @@ class ProduceOptions:
     repartition: bool
     headers: tuple[tuple[str, bytes], ...]
     compression: Compression
+    schema: str | None = None
+    schema_version: int | None = None
+    message: str | None = None
+    key_schema: str | None = None
+    key_schema_version: int | None = None
+    key_message: str | None = None
+    key_encoder: Encoder | None = None
+    value_encoder: Encoder | None = None
 
     @property
     def typing_hint(self) -> str:
@@ -62,6 +71,19 @@ class ProduceOptions:
         if self.repartition and self.partition is not None:
             raise click.UsageError("-p and --repartition cannot be used together")
         self._check_form()
+        self._check_schemas()
+
+    def _check_schemas(self) -> None:
+        for prefix, subject, version, message in (
+            ("", self.schema, self.schema_version, self.message),
+            ("key-", self.key_schema, self.key_schema_version, self.key_message),
+        ):
+            if subject is None and (version or message):
+                option = "schema-version" if version else "message"
+                raise click.UsageError(f"--{prefix}{option} requires --{prefix}schema")
+        has_keys = self.key or self.key_separator or self.is_json or self.framing == "keyed-length"
+        if self.key_schema and not has_keys:
+            raise click.UsageError("--key-schema needs keys: use -k, -K, --json or --framing keyed-length")
 
     def _check_form(self) -> None:
         is_framed = self.framing != LINES
@@ -116,6 +138,15 @@ class ProduceOptions:
         return LineRows(
             separator=self.key_separator, max_record_bytes=room, skip_bad=self.skip_bad, crlf=self.crlf
         )
+
+    def with_encoding(self, reader: RowsReader) -> RowsReader:
+        """Return a reader that encodes the records of `reader` with the chosen schemas, if there are any."""
+        from streamctl.formats.schema_rows import SchemaRows
+
+        key, value = self.key_encoder if self.key is None else None, self.value_encoder
+        if key is None and value is None:
+            return reader
+        return SchemaRows(reader, key=key, value=value, max_bytes=self._record_room(), skip_bad=self.skip_bad)
 
     def _record_room(self) -> int:
         """Return the largest size in bytes that an input record may have.
