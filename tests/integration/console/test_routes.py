@@ -63,6 +63,8 @@ CASES = {
     "POST /topics/{topic}/settings": Case(OPERATORS, "setting=retention_ms&value=1d", topic="shop-ROLE"),
     "POST /topics/{topic}/partitions": Case(OPERATORS, "partitions=2", topic="shop-ROLE"),
     "POST /topics/{topic}/delete": Case(OPERATORS, form={"confirm": "shop-ROLE"}, topic="shop-ROLE"),
+    "GET /schemas": Case(EVERYONE),
+    "GET /schema": Case("", "subject=shop-value"),  # This console has no registry; see test_schemas.py.
     "GET /groups": Case(EVERYONE),
     "GET /group": Case("reader operator admin", "name=shop-ROLE"),
     "POST /group/plan": Case(READERS, "name=shop-ROLE&position=end"),

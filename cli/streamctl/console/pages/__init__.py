@@ -9,6 +9,7 @@ from streamctl.console.pages import (
     overview,
     queues,
     records,
+    schemas,
     session,
     sql,
     streams,
@@ -19,6 +20,7 @@ from streamctl.console.pages import (
 NAVIGATION = (
     overview.section,
     topics.section,
+    schemas.section,
     groups.section,
     queues.section,
     transactions.section,

@@ -12,7 +12,7 @@ import msgspec
 from starlette.responses import HTMLResponse, Response
 
 from streamctl.console.codecs import AUTO, TITLES
-from streamctl.console.listing import topic_url
+from streamctl.console.listing import Shown, topic_url, url
 from streamctl.console.records import exports, scanning, search
 from streamctl.console.records.decoding import Decoder
 from streamctl.console.records.encoding import encoded
@@ -22,6 +22,7 @@ from streamctl.console.records.text import formats_of, formatted, whole_text
 from streamctl.console.rendering import command
 from streamctl.console.routing import Done, Section, Update, Values
 from streamctl.console.sessions import new_token
+from streamctl.console.subjects import may_read_id
 from streamctl.console.visit import Visit
 from streamctl.contexts.schema_registry import json_writer
 from streamctl.errors import CommandError, ExitCode
@@ -164,14 +165,18 @@ async def record_details(visit: Visit) -> Values:
     }
 
 
-async def _schema(visit: Visit, part: str, stored: bytes | None, shown: bytes | None) -> str:
-    """Describe the registered schema with which a key or value was decoded, or return "" if none was used."""
+async def _schema(visit: Visit, part: str, stored: bytes | None, shown: bytes | None) -> Shown | None:
+    """Describe the registered schema with which a key or value was decoded, if one was used."""
     if not stored or stored == shown or _format(visit, part) != AUTO:
-        return ""
+        return None
+    schema_id = int.from_bytes(stored[:5])
     try:
-        return await asyncio.to_thread(json_writer(visit.console.options.registry).describe, stored)
-    except SchemaRegistryError as error:
-        return f"id {int.from_bytes(stored[:5])}; its name is unknown, because {error.message}"
+        if not await may_read_id(visit, schema_id):
+            return Shown(f"id {schema_id}")
+        text = await asyncio.to_thread(json_writer(visit.console.options.registry).describe, stored)
+    except (SchemaRegistryError, CommandError) as error:
+        return Shown(f"id {schema_id}; its name is unknown, because {error.message}")
+    return Shown(text, href=url("/schema", id=schema_id, subject=f"{visit.topic}-{part}"))
 
 
 @section.route("GET", "/topics/{topic}/download")
@@ -192,8 +197,7 @@ async def produce(visit: Visit) -> Done:
     headers = [(name, text.encode()) for name, text in visit.pairs("headers")]
 
     async def bytes_of(part: str) -> bytes:
-        registry, form = visit.console.options.registry, _format(visit, part)
-        return await encoded(visit.cluster, registry, visit.topic, part=part, form=form, text=typed[part])
+        return await encoded(visit, part=part, form=_format(visit, part), text=typed[part])
 
     key = await bytes_of("key") if typed["key"] else None
     value = None if is_tombstone else await bytes_of("value")

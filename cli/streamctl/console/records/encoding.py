@@ -3,50 +3,82 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from streamctl.cluster import Cluster
 from streamctl.console.codecs import AUTO, parsed
 from streamctl.console.records.scanning import newest_records
+from streamctl.console.subjects import may_read_id, require_read, subject_access
+from streamctl.console.visit import Visit
 from streamctl.contexts.schema_registry import json_writer
 from streamctl.errors import CommandError, ExitCode
 from streamkeep.errors import AuthorizationFailedError
 from streamkeep.serializers import SchemaRegistryError
+
+if TYPE_CHECKING:
+    from streamkeep.serializers.registry.json_writer import JsonWriter
 
 _SCHEMA_PREFIX = b"\0\0"
 """How a value in a registry's wire format starts, unless its schema id is above 16 million."""
 _AS_TYPED = "to send it as it is typed, choose the format Text"
 
 
-async def encoded(
-    cluster: Cluster, registry: Mapping[str, str], topic: str, *, part: str, form: str, text: str
-) -> bytes:
+async def encoded(visit: Visit, *, part: str, form: str, text: str) -> bytes:
     """Return the bytes for a "key" or "value", as `part` says. Raises CommandError or ValueError.
 
-    In the automatic format, the text is JSON for the topic's schema if it has one. If that cannot be known,
-    the text is refused.
+    In the automatic format, the text is JSON for the subject that the user has named, or else for the topic's
+    schema if it has one. If that cannot be known, the text is refused.
     """
+    registry = visit.console.options.registry
+    subject, message = (visit.text(f"{part}_{name}").strip() for name in ("subject", "message"))
+    if (subject or message) and (form != AUTO or not registry):
+        raise _refusal(f"a schema for the {part} needs a schema registry, and the automatic format")
     if form != AUTO:
         return parsed(text, form, part)
-    sample = await _sample(cluster, topic, part) if registry or part == "value" else None
+    sample = await _sample(visit.cluster, visit.topic, part) if registry or part == "value" else None
     if not registry:
         if sample is not None and len(sample) > 5 and sample.startswith(_SCHEMA_PREFIX) and any(sample[:5]):
             problem = (
                 "this topic's values look as if they had a registered schema, but the context has no registry"
             )
-            raise CommandError(f"nothing was sent: {problem}; {_AS_TYPED}", ExitCode.USAGE)
+            raise _refusal(f"{problem}; {_AS_TYPED}")
         return text.encode()
-    writer = json_writer(registry)
+    if subject:
+        require_read(visit, await subject_access(visit), subject)
+    writer, named = json_writer(registry), subject or f"{visit.topic}-{part}"
     try:
-        schema_id = await asyncio.to_thread(writer.schema_for, f"{topic}-{part}", sample)
+        schema_id = await asyncio.to_thread(writer.schema_for, named, None if subject else sample)
         if schema_id is None:
+            if subject or message:
+                raise _refusal(f"subject '{named}' does not exist")
             return text.encode()
-        return await asyncio.to_thread(writer.encode_json, text, schema_id, sample)
+        try:
+            return await asyncio.to_thread(_encode, writer, schema_id, message, sample, (part, text))
+        except ValueError as error:  # Its message describes the schema.
+            hidden = f"the {part} does not fit schema {schema_id}, which you may not read"
+            raise _refusal(str(error) if await may_read_id(visit, schema_id) else hidden) from None
     except SchemaRegistryError as error:
         raise CommandError(f"nothing was sent, because {error.message}; {_AS_TYPED}") from error
+
+
+def _encode(
+    writer: JsonWriter, schema_id: int, message: str, sample: bytes | None, typed: tuple[str, str]
+) -> bytes:
+    """Of a Protobuf schema's types, use the one that the user has named, or else that of `sample`."""
+    (part, text), encoder = typed, None
+    if not message and (sampled := writer.message_of(sample)):
+        with suppress(ValueError):  # The sample may have another schema.
+            encoder = writer.encoder(schema_id, sampled)
+    encoder = encoder or writer.encoder(schema_id, message or None)
+    try:
+        return encoder(text)
     except ValueError as error:
-        raise CommandError(f"nothing was sent: the {part} {error}", ExitCode.USAGE) from None
+        raise ValueError(f"the {part} {error}") from None
+
+
+def _refusal(reason: str) -> CommandError:
+    return CommandError(f"nothing was sent: {reason}", ExitCode.USAGE)
 
 
 async def _sample(cluster: Cluster, topic: str, part: str) -> bytes | None:

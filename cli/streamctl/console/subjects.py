@@ -1,0 +1,58 @@
+"""Decides which of the schema registry's subjects a user of the console may see.
+
+The console calls the registry with its own credentials, since a user's password must not go to a registry
+that may be another product. So it applies the cluster's ACLs on subjects itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable
+
+from streamctl.console.visit import Visit
+from streamctl.contexts.schema_registry import registry_admin
+from streamctl.errors import CommandError
+from streamkeep.errors import AuthenticationFailedError, AuthorizationFailedError
+from streamkeep_common.authorization.authorizer import Authorizer
+from streamkeep_common.authorization.terms import CLUSTER, DESCRIBE, READ, SUBJECT
+
+May = Callable[[str, str], bool]
+"""Returns whether the user may perform an operation on a subject."""
+
+
+async def subject_access(visit: Visit) -> May:
+    """Return the user's current rights. Raises if the cluster cannot tell them."""
+    if not visit.session.is_personal:
+        return _always
+    admin, principal = visit.console.cluster.admin, visit.session.principal
+    try:
+        decision = await admin.check_access(principal, DESCRIBE, CLUSTER)
+        if decision.allowed and decision.acl is None:  # A super user.
+            return _always
+        acls = await admin.list_acls()
+    except (AuthenticationFailedError, AuthorizationFailedError) as error:
+        raise CommandError(f"the console itself cannot read the ACLs on subjects: {error.message}") from error
+    by_principal = defaultdict(list)
+    for each in acls:
+        by_principal[each.principal].append(each)
+    rules, host = Authorizer(dict(by_principal)), visit.request.client.host if visit.request.client else ""
+    return lambda operation, subject: rules.decide(principal, host, operation, SUBJECT, subject).allowed
+
+
+def require_read(visit: Visit, may: May, subject: str) -> None:
+    if not may(READ, subject):
+        raise AuthorizationFailedError(f"{visit.session.principal} has no read access to subject '{subject}'")
+
+
+async def may_read_id(visit: Visit, schema_id: int) -> bool:
+    """Return whether the user may read a subject that has this schema."""
+    if (may := await subject_access(visit)) is _always:
+        return True
+    registry = registry_admin(visit.console.options.registry)
+    places = await asyncio.to_thread(registry.places, schema_id, deleted=True)
+    return any(may(READ, each.subject) for each in places)
+
+
+def _always(_operation: str, _subject: str) -> bool:
+    return True
