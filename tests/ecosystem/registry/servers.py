@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import logging
+import select
 import shutil
 import signal
 import tempfile
@@ -37,6 +38,8 @@ class Registry:
         self._connection = http.client.HTTPConnection(parts.netloc, timeout=120)
 
     def send(self, method: str, path: str, body: Any = None) -> Answer:
+        if (idle := self._connection.sock) and select.select([idle], [], [], 0)[0]:
+            self._connection.close()  # The server has closed it. The request opens a new one.
         headers = {"Accept": MEDIA_TYPE} | ({} if body is None else {"Content-Type": MEDIA_TYPE})
         self._connection.request(
             method, self._prefix + path, None if body is None else json.dumps(body), headers
