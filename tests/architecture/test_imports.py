@@ -63,6 +63,8 @@ def test_only_the_real_network_knows_grpc() -> None:
         for line, name in imported_names(module.tree)
         if name.partition(".")[0].startswith("grpc") or "_pb2_grpc" in name
     ]
+    # grpc_tools.protoc is the Protobuf compiler, and has nothing to do with the network.
+    found = [place for place in found if not place.endswith(" imports grpc_tools.protoc")]
     assert [place for place in found if not place.startswith(GRPC_HOME)] == []
 
 
