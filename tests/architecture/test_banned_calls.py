@@ -48,6 +48,7 @@ EDGES = (
     "client/streamkeep/queues/threads.py",
     "client/streamkeep/serializers/registry/",
     "client/streamkeep/tables/sending.py",
+    "client/streamkeep/web/serving.py",
     "common/streamkeep_common/client_log.py",
     "cli/streamctl/",
 )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
-import secrets
 from collections.abc import Awaitable, Callable, Hashable
 from typing import Generic, NamedTuple, TypeVar
 
@@ -138,7 +137,7 @@ class Gate:
         self._admin = Admin(client)
         self._log_in = log_in
         self._attempts = LoginAttempts(client.clock)
-        self._salt = secrets.token_bytes(16)
+        self._salt = client.rng.randbytes(16)
         self._principals = _Answers[str](client.clock, LOGIN_TTL_S)
         self._super_users = _Answers[bool](client.clock, RULES_TTL_S)
         self._rules = _Answers[Authorizer](client.clock, RULES_TTL_S)

@@ -11,6 +11,8 @@ from typing import Any
 
 import uvicorn
 
+from streamkeep_common.tasks import start_task
+
 _MAX_CONNECTIONS = 1_000
 _SHUTDOWN_TIMEOUT_S = 2
 
@@ -52,8 +54,8 @@ async def running(
     """Run the server and its background work. If one of them fails, the block ends with that error."""
     owner = asyncio.current_task()
     assert owner is not None
-    serve = asyncio.create_task(server.serve([listener]))
-    background = [asyncio.create_task(each) for each in work]
+    serve = start_task(server.serve([listener]))
+    background = [start_task(each) for each in work]
     for task in (serve, *background):
         task.add_done_callback(lambda _task: server.should_exit or owner.cancel())
     try:

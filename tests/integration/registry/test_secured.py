@@ -35,6 +35,16 @@ ROLES = {
 V1, V2 = avro("R", "a"), avro("R", "b")
 
 
+def add_users(admin, tls, environment):
+    identity = ["--certificate-file", str(tls.certificate_file), "--key-file", str(tls.key_file)]
+    for user, role in ROLES.items():
+        admin.create_user(user, PASSWORD)
+        if role:
+            arguments = ["acl", "add", f"User:{user}", *role.split(), *identity]
+            result = CliRunner().invoke(cli, arguments, env=environment)
+            assert result.exit_code == 0, result.output
+
+
 @pytest.fixture(scope="module")
 def running(tmp_path_factory):
     home = str(tmp_path_factory.mktemp("home"))
@@ -46,13 +56,7 @@ def running(tmp_path_factory):
             "STREAMKEEP_BOOTSTRAP": cluster.bootstrap,
             "STREAMKEEP_CA_FILE": str(tls.ca_file),
         }
-        identity = ["--certificate-file", str(tls.certificate_file), "--key-file", str(tls.key_file)]
-        for user, role in ROLES.items():
-            admin.create_user(user, PASSWORD)
-            if role:
-                arguments = ["acl", "add", f"User:{user}", *role.split(), *identity]
-                result = CliRunner().invoke(cli, arguments, env=environment)
-                assert result.exit_code == 0, result.output
+        add_users(admin, tls, environment)
         server = min(Path(tls.ca_file).parent.glob("broker*.crt"))
         command = [
             *(

@@ -74,63 +74,62 @@ async def test_a_schema_has_one_id_in_all_subjects_and_is_found_by_every_route(i
     assert (await it.get("/v1/metadata/id"))["scope"]["clusters"]["kafka-cluster"]
 
 
+VERSIONS = "/subjects/s/versions"
+BAD_REQUESTS = [
+    ("GET", "/subjects/none/versions", None, 40401),
+    ("GET", "/subjects/none/versions/1", None, 40401),
+    ("POST", "/subjects/none", {"schema": V1}, 40401),
+    ("DELETE", "/subjects/none", None, 40401),
+    ("DELETE", "/config/s", None, 40401),
+    ("DELETE", "/mode/s", None, 40401),
+    ("GET", f"{VERSIONS}/2", None, 40402),
+    ("GET", f"{VERSIONS}/2/referencedby", None, 40402),
+    ("DELETE", f"{VERSIONS}/2", None, 40402),
+    ("POST", "/compatibility/subjects/s/versions/2", {"schema": V1}, 40402),
+    *(("GET", f"/schemas/ids/2{end}", None, 40403) for end in ("", "/schema", "/subjects", "/versions")),
+    ("POST", "/compatibility/subjects/none/versions/1", {"schema": V1}, 40402),
+    ("POST", "/compatibility/subjects/s/versions/1", {"schema": "{"}, 42201),
+    ("POST", "/subjects/s", {"schema": V2}, 40403),
+    ("GET", "/config/s", None, 40408),
+    ("GET", "/mode/s", None, 40409),
+    *(("GET", f"{VERSIONS}/{each}", None, 42202) for each in ("0", "-2", "x", 2**31, "1.0", "%D9%A1")),
+    *(("POST", VERSIONS, {"schema": each}, 42201) for each in ("{", "", None, 5, '"nope"', "\ud800")),
+    ("POST", VERSIONS, {"schema": V2, "schemaType": "XML"}, 42201),
+    ("POST", VERSIONS, {"schema": V2, "version": 5}, 42201),
+    *(("POST", VERSIONS, {"schema": V2, "id": each}, 42201) for each in ("7", True, 2**31, 1.5)),
+    ("POST", VERSIONS, {"schema": V2, "ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}}, 42201),
+    *(("POST", VERSIONS, {"schema": V2, "references": each}, 42201) for each in (TO_INNER, [1], {}, [{}])),
+    *(("POST", VERSIONS, {"schema": V2, "metadata": each}, 42201) for each in ([], {"a": "x" * 70_000})),
+    *(("PUT", "/config", {"compatibility": each}, 42203) for each in ("SOME", None, 1)),
+    ("PUT", "/config/s", {"compatibility": "NONE", "defaultRuleSet": {"domainRules": [{}]}}, 422),
+    ("PUT", "/config/s", {"normalize": "yes"}, 422),
+    ("PUT", "/mode", {"mode": "SOME"}, 42204),
+    ("PUT", "/mode", {"mode": "IMPORT"}, 42205),
+    ("PUT", "/mode/s", {"mode": "IMPORT"}, 42205),
+    ("POST", VERSIONS, {"schema": V2, "id": 7}, 42205),
+    ("POST", VERSIONS, {"schema": V1, "id": 7}, 42207),
+    *(
+        ("POST", f"/subjects/{each}/versions", {"schema": V1}, 42208)
+        for each in (":.other:s", "a%00b", "__GLOBAL", "x" * 1025, "")
+    ),
+    ("POST", VERSIONS, {"schema": " " * MAX_SCHEMA_BYTES + V2}, 42209),
+    ("POST", VERSIONS, b" " * (application.MAX_BODY_BYTES + 1), 42209),
+    *(("POST", VERSIONS, each, 400) for each in (b"{", b"\xff", b"[" * 100_000, b'{"id": NaN}')),
+    *(("POST", VERSIONS, each, 422) for each in (b"", b"[]")),
+    *(("GET", f"/subjects?{each}", None, 400) for each in ("deleted=maybe", "offset=-1", "limit=x")),
+    ("GET", "/subjects/%ff/versions", None, 400),
+    *(("GET", each, None, 404) for each in ("/associations/resources/-/t", "/schemas/ids/x", "/nothing")),
+    ("PUT", "/subjects", {}, 405),
+]
+
+
 @with_registry
 async def test_bad_requests_get_confluents_error_codes_and_change_nothing(it, _):
     await it.register("s", V1)
-    versions = "/subjects/s/versions"
-    cases = [
-        ("GET", "/subjects/none/versions", None, 40401),
-        ("GET", "/subjects/none/versions/1", None, 40401),
-        ("POST", "/subjects/none", {"schema": V1}, 40401),
-        ("DELETE", "/subjects/none", None, 40401),
-        ("DELETE", "/config/s", None, 40401),
-        ("DELETE", "/mode/s", None, 40401),
-        ("GET", f"{versions}/2", None, 40402),
-        ("GET", f"{versions}/2/referencedby", None, 40402),
-        ("DELETE", f"{versions}/2", None, 40402),
-        ("POST", "/compatibility/subjects/s/versions/2", {"schema": V1}, 40402),
-        *(("GET", f"/schemas/ids/2{end}", None, 40403) for end in ("", "/schema", "/subjects", "/versions")),
-        ("POST", "/compatibility/subjects/none/versions/1", {"schema": V1}, 40402),
-        ("POST", "/compatibility/subjects/s/versions/1", {"schema": "{"}, 42201),
-        ("POST", "/subjects/s", {"schema": V2}, 40403),
-        ("GET", "/config/s", None, 40408),
-        ("GET", "/mode/s", None, 40409),
-        *(("GET", f"{versions}/{each}", None, 42202) for each in ("0", "-2", "x", 2**31, "1.0", "%D9%A1")),
-        *(("POST", versions, {"schema": each}, 42201) for each in ("{", "", None, 5, '"nope"', "\ud800")),
-        ("POST", versions, {"schema": V2, "schemaType": "XML"}, 42201),
-        ("POST", versions, {"schema": V2, "version": 5}, 42201),
-        *(("POST", versions, {"schema": V2, "id": each}, 42201) for each in ("7", True, 2**31, 1.5)),
-        ("POST", versions, {"schema": V2, "ruleSet": {"domainRules": [{"type": "ENCRYPT"}]}}, 42201),
-        *(
-            ("POST", versions, {"schema": V2, "references": each}, 42201)
-            for each in (TO_INNER, [1], {}, [{}])
-        ),
-        *(("POST", versions, {"schema": V2, "metadata": each}, 42201) for each in ([], {"a": "x" * 70_000})),
-        *(("PUT", "/config", {"compatibility": each}, 42203) for each in ("SOME", None, 1)),
-        ("PUT", "/config/s", {"compatibility": "NONE", "defaultRuleSet": {"domainRules": [{}]}}, 422),
-        ("PUT", "/config/s", {"normalize": "yes"}, 422),
-        ("PUT", "/mode", {"mode": "SOME"}, 42204),
-        ("PUT", "/mode", {"mode": "IMPORT"}, 42205),
-        ("PUT", "/mode/s", {"mode": "IMPORT"}, 42205),
-        ("POST", versions, {"schema": V2, "id": 7}, 42205),
-        ("POST", versions, {"schema": V1, "id": 7}, 42207),
-        *(
-            ("POST", f"/subjects/{each}/versions", {"schema": V1}, 42208)
-            for each in (":.other:s", "a%00b", "__GLOBAL", "x" * 1025, "")
-        ),
-        ("POST", versions, {"schema": " " * MAX_SCHEMA_BYTES + V2}, 42209),
-        ("POST", versions, b" " * (application.MAX_BODY_BYTES + 1), 42209),
-        *(("POST", versions, each, 400) for each in (b"{", b"\xff", b"[" * 100_000, b'{"id": NaN}')),
-        *(("POST", versions, each, 422) for each in (b"", b"[]")),
-        *(("GET", f"/subjects?{each}", None, 400) for each in ("deleted=maybe", "offset=-1", "limit=x")),
-        ("GET", "/subjects/%ff/versions", None, 400),
-        *(("GET", each, None, 404) for each in ("/associations/resources/-/t", "/schemas/ids/x", "/nothing")),
-        ("PUT", "/subjects", {}, 405),
-    ]
-    for method, target, body, code in cases:
+    for method, target, body, code in BAD_REQUESTS:
         assert await it.code(method, target, body) == code, (method, target, repr(body)[:100])
-    assert await it.code("POST", versions, {"schema": V2}, content_type="text/plain") == 415
-    assert await it.code("POST", versions, {"schema": V2}, origin="http://localhost") == 40301
+    assert await it.code("POST", VERSIONS, {"schema": V2}, content_type="text/plain") == 415
+    assert await it.code("POST", VERSIONS, {"schema": V2}, origin="http://localhost") == 40301
     assert await it.get("/schemas") == [{"subject": "s", "version": 1, "id": 1, "schema": V1}]
     assert await it.register("s", V2, id=-1, version=0, ruleSet={"domainRules": []}, metadata=None) == 2
 
