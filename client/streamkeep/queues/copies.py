@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from hashlib import blake2b
+from itertools import chain
 from typing import Generic, NamedTuple
 
 from streamkeep.consumer.records import Headers
@@ -43,7 +44,9 @@ class RawJob(NamedTuple):
         if self.is_redriven and (known := dict(self.headers).get(ID_HEADER)):
             return known.decode(errors="replace")
         digest = blake2b(b"%d" % self.timestamp_ms, digest_size=8)
-        for part in (self.key, self.value):
+        # A letter without an id, from an older worker, has gained headers and has lost their null values.
+        own = [(name.encode(), value or b"") for name, value in self.headers if not name.startswith("error.")]
+        for part in chain((self.key, self.value), *own):
             digest.update(b" - " if part is None else b" %d " % len(part))
             digest.update(part or b"")
         return ":".join((*self.origin, digest.hexdigest()))

@@ -203,6 +203,8 @@ class HandlerPool:
         member, monotonic, child = self._member, self._member.client.clock.monotonic, slot.child
         while not self._is_cancelling:
             if slot.abandoned is not None and slot.thread.call is not None:
+                if member.stopped.is_set():  # `run` must not wait for work whose result is ignored.
+                    return
                 await asyncio.shield(slot.thread.call)
                 self._free(slot, slot.abandoned)
             if (now_s := monotonic()) - self._yielded_s > YIELD_S:

@@ -15,6 +15,7 @@ from streamkeep.errors import (
     StreamkeepError,
 )
 from streamkeep.queues import demand, member
+from streamkeep.queues.copies import RawJob
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_broker.groups.queues import hosted, links
 from streamkeep_broker.groups.queues.letters import Letters
@@ -58,6 +59,14 @@ def test_a_job_keeps_its_id_through_retries_and_redrives_and_shares_it_with_no_o
         assert len({first.id, ids[0], successor.id}) == 3
 
     on_cluster(story)
+
+
+def test_jobs_at_one_position_that_differ_only_in_a_header_have_different_ids():
+    def id_with(*headers):
+        return RawJob("t", 0, 0, 1_000, None, b"", headers, 1, is_redriven=False).id
+
+    assert len({id_with(), id_with(("task", b"a")), id_with(("task", b"b")), id_with(("taska", b""))}) == 4
+    assert id_with(("task", None)) == id_with(("task", b""), ("error.cause", b"rejected"))
 
 
 @pytest.mark.parametrize("settings", [{}, {"retention_ms": "-1", "timestamp_before_max_ms": "1h"}])
@@ -124,6 +133,23 @@ def test_jobs_that_a_reset_skips_or_a_deleted_topic_takes_along_are_counted(orde
         await world.admin.delete_topic("t")
         info = await world.described(lambda info: info.expired)
         assert (info.acknowledged, info.discarded, info.expired, info.waiting + info.blocked) == (1, 4, 5, 0)
+
+    on_cluster(story)
+
+
+@pytest.mark.parametrize(("offset", "discarded"), [(0, 0), (6, 2), (1_000, 6)])
+def test_a_reset_counts_only_the_jobs_that_exist(offset, discarded):
+    async def story(world):
+        await world.send(numbered(10))
+        async with world.consumer() as queue:
+            await (await queue.take(4)).ack()
+        (await world.admin.delete_records({("t", 0): 4})).values_or_raise()
+        await asyncio.sleep(3)
+        for _ in range(2):
+            await world.admin.alter_group_offsets("q", {("t", 0): offset})
+            await asyncio.sleep(3)
+            info = await world.admin.describe_queue("q")
+            assert (info.discarded, info.backlog, info.expired) == (discarded, 6 - discarded, 0)
 
     on_cluster(story)
 

@@ -221,3 +221,18 @@ def test_a_job_whose_commit_may_have_succeeded_does_not_become_a_dead_letter(mon
         assert await world.read("q.dead") == []
 
     on_cluster(story)
+
+
+def test_a_stopping_worker_does_not_wait_for_work_that_has_overrun():
+    async def story(world):
+        async def handle(job):
+            (endless := concurrent.futures.Future()).set_running_or_notify_cancel()
+            queue.stop()
+            return endless
+
+        await world.send([b"job"])
+        async with world.consumer(max_processing_ms=1_000, close_timeout_ms=600_000) as queue:
+            await asyncio.wait_for(queue.run(handle), 60)
+        assert queue.metrics().retried == 1
+
+    on_cluster(story)

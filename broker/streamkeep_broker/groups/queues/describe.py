@@ -54,7 +54,7 @@ def _backlog(queue: HostedQueue, partition: int) -> int:
     start = queue.cursor(partition).offset
     if partition == DEAD_LETTERS:
         return queue.dispatcher.letters.count(start, queue.state.header.redrive_offset)
-    return max(0, queue.reader.sources[partition].high_watermark - start)
+    return queue.dispatcher.count_between(partition, start, queue.reader.sources[partition].high_watermark)
 
 
 def _undecided(queue: HostedQueue, partition: int) -> int:

@@ -144,6 +144,10 @@ class Dispatcher:
         Each value is a flat array of (offset, delivery time) pairs.
         """
         self.blocked_count = 0
+        self.gaps: Mapping[int, tuple[int, int]] = {}
+        """The start and end of the offsets that a failover has left unused, by partition."""
+        self._skips: dict[int, tuple[int, int]] = {}
+        """The read position before and after each partition's latest reset."""
         self._orders_by_key = definition.orders_by_key
         self._delay_ms = definition.delay_ms if definition.HasField("delay_ms") else None
         self._limits = limits or Limits()
@@ -183,6 +187,11 @@ class Dispatcher:
     @property
     def next_due_ms(self) -> int | None:
         return self.state.timers[0][0] if self.state.timers else None
+
+    def count_between(self, partition: int, start: int, end: int) -> int:
+        """Return the number of offsets from `start` up to `end` that can stand for jobs."""
+        first, stop = self.gaps.get(partition, (0, 0))
+        return max(0, end - start) - max(0, min(end, stop) - max(start, first))
 
     def leased_to(self, member_id: str) -> int:
         """Return the number of records that are leased to the member."""
@@ -308,10 +317,10 @@ class Dispatcher:
         if cursor is None:
             self.state.set_cursor(partition, Cursor(log_start))
             return 0
-        is_live = partition != DEAD_LETTERS
-        count = max(0, log_start - cursor.offset) if is_live else self.letters.count(cursor.offset, log_start)
-        if not is_live:
-            self.pass_letters(count)
+        if partition == DEAD_LETTERS:
+            self.pass_letters(count := self.letters.count(cursor.offset, log_start))
+        else:
+            count = self.count_between(partition, cursor.offset, log_start)
         if log_start > cursor.offset:
             self.state.set_cursor(partition, Cursor(log_start))
         if log_start > self._log_starts.get(partition, 0):
@@ -352,6 +361,7 @@ class Dispatcher:
         """Continue reading at `offset`, and count the unfinished records before it as discarded."""
         if partition in self.state.cursors:
             self.state.header.discarded += self._count_before(partition, offset)
+            self._skips[partition] = self.state.cursors[partition].offset, offset
         self.reset(partition, Cursor(offset))
 
     def _count_before(self, partition: int, offset: int) -> int:
@@ -361,7 +371,7 @@ class Dispatcher:
         return (
             sum(each.end - each.start for each in ranges if each.state != PARKED)
             + sum(bisect_left(behind[::2], offset) for behind in lists)
-            + max(0, offset - self.state.cursors.get(partition, Cursor(offset)).offset)
+            + self.count_between(partition, self.state.cursors.get(partition, Cursor(offset)).offset, offset)
         )
 
     def _count_deleted(self, *, expired: int = 0, superseded: int = 0) -> None:
@@ -383,6 +393,10 @@ class Dispatcher:
 
     def truncate(self, partition: int, cursor: Cursor) -> None:
         """Move the queue's read position in a partition back, because the later records no longer exist."""
+        start, end = self._skips.pop(partition, (0, 0))
+        if self.state.cursors.get(partition) == Cursor(end):  # A reset went beyond the end of the log.
+            unused = self.count_between(partition, max(start, cursor.offset), end)
+            self.state.header.discarded -= min(unused, self.state.header.discarded)
         self._cut(partition, cursor.offset, cursor)
 
     def reset(self, partition: int, cursor: Cursor = NO_CURSOR) -> None:
@@ -492,7 +506,7 @@ class Dispatcher:
                 expected = max(index - first, self.letters.count(start, min(end, self.letters.scanned)))
                 self.pass_letters(expected)
             else:
-                expected = end - start if frame.is_data else 0
+                expected = self.count_between(partition, start, end) if frame.is_data else 0
             if (missing := expected - (index - first)) > 0:
                 self._count_deleted(superseded=missing)
             self.state.set_cursor(partition, Cursor(end, frame.leader_epoch))

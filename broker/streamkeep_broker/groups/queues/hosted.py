@@ -21,7 +21,7 @@ from streamkeep_broker.groups.queues.journal import Journal
 from streamkeep_broker.groups.queues.links import Link, QueueStream, Quota
 from streamkeep_broker.groups.queues.portable import export_state, import_state
 from streamkeep_broker.groups.queues.reader import UNKNOWN, TopicReader
-from streamkeep_broker.groups.queues.state import Cursor
+from streamkeep_broker.groups.queues.state import END, Cursor
 from streamkeep_broker.groups.queues.workers import Offer
 from streamkeep_broker.groups.records import offset_change, queue_slot_change
 from streamkeep_broker.groups.store import GroupEnvironment, GroupStore
@@ -41,6 +41,7 @@ from streamkeep_common.queues import (
 from streamkeep_common.tasks import AutoResetEvent, BackgroundTasks
 from streamkeep_proto.v1.group_records_pb2 import OffsetRecord, QueueSlot
 from streamkeep_proto.v1.groups_pb2 import DISCONNECTED, LeaveGroup, MemberResponse
+from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
 from streamkeep_proto.v1.queues_pb2 import QueueChange, QueueRequest, Settlement
 
 COMMIT_INTERVAL_S = 1.0
@@ -380,6 +381,7 @@ class HostedQueue:
         topic_ids = dict.fromkeys(range(0 if topic is None else len(topic.partitions)), header.topic_id)
         if header.dead_letters_id:
             topic_ids[DEAD_LETTERS] = header.dead_letters_id
+        self.dispatcher.gaps = _failover_gaps(topic)
         self.reader.reads_ahead = bool(self.links)
         self.reader.follow(topic_ids)
 
@@ -456,6 +458,17 @@ def _is_gone(image: ClusterImage, topic_id: bytes) -> bool:
     """
     is_lost = image.cluster_epoch > 1 and bool(topic_id) and topic_id not in image.topics
     return is_lost or is_deleted(image, topic_id)
+
+
+def _failover_gaps(topic: TopicImage | None) -> dict[int, tuple[int, int]]:
+    """Return the start and end of the offsets that the topic's latest failover has skipped, by partition."""
+    if topic is None or topic.mirror is None:
+        return {}
+    starts = {each.partition: each.offset for each in topic.mirror.branches}
+    if topic.mirror.state == TOPIC_PROMOTING:  # The skip is under way, and its end is not recorded yet.
+        return {partition: (start, END) for partition, start in starts.items()}
+    promotions = () if topic.is_mirror else topic.mirror.promotions
+    return {each.partition: (starts.get(each.partition, each.offset), each.offset) for each in promotions}
 
 
 def _touches(settlement: Settlement, offsets: set[tuple[int, int]]) -> bool:

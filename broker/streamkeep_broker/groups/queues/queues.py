@@ -265,7 +265,9 @@ class Queues:
             return
         for key, value in changes:
             if value is not None and key.offset.topic_id == queue.state.header.topic_id:
-                queue.dispatcher.skip_to(key.offset.partition, value.offset.offset)
+                source = queue.reader.sources.get(key.offset.partition)
+                start = 0 if source is None else source.log_start_offset  # Nothing below it may expire again.
+                queue.dispatcher.skip_to(key.offset.partition, max(value.offset.offset, start))
                 queue.reader.restart(key.offset.partition)
         queue.flush()
 
