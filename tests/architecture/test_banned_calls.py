@@ -50,6 +50,7 @@ EDGES = (
     "client/streamkeep/tables/sending.py",
     "client/streamkeep/web/serving.py",
     "common/streamkeep_common/client_log.py",
+    "common/streamkeep_common/platforms.py",
     "cli/streamctl/",
 )
 EDGE_FILES = re.compile(r"(broker|coordinator)/\w+/__main__\.py")

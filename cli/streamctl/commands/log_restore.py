@@ -18,7 +18,7 @@ from streamctl.ui.output import emit, note
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
     from streamkeep import Producer
-    from streamkeep_broker.log.recovery.salvage import Salvage
+    from streamkeep_broker.log.directories.salvage import Salvage
     from streamkeep_common.records.decode import RecordColumns
     from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 
@@ -121,7 +121,7 @@ def _number_of(directory: Path) -> int:
 
 async def _run(invocation: Invocation, cluster: Cluster, directory: Path, copy: _Copy) -> Salvage:
     from streamkeep import Producer
-    from streamkeep_broker.log.recovery.salvage import Salvage
+    from streamkeep_broker.log.directories.salvage import Salvage
     from streamkeep_common.seams.real.disk import RealDisk
 
     found = await cluster.admin.describe_topic(copy.topic)
