@@ -107,11 +107,6 @@ def rebuild(
         return
     confirm_recovery("Are these all the brokers, and are all coordinators permanently lost?", yes=yes)
     _write(rebuilt, data_dir.absolute(), coordinator_id, address)
-    note(
-        f"Coordinator {coordinator_id} is the only one of cluster {rebuilt.cluster_id} in epoch "
-        f"{rebuilt.cluster_epoch}. Start it and the brokers, then set each topic's retention and cleanup "
-        "policy, and create the users and ACLs again."
-    )
 
 
 def _check_address(address: str) -> None:
@@ -211,4 +206,9 @@ def _write(rebuilt: Rebuilt, path: Path, coordinator_id: int, address: str) -> N
         coordinator_id=coordinator_id,
         address=address,
         now_ms=RealClock().now_ms(),
+    )
+    note(
+        f"Coordinator {coordinator_id} is the only one of cluster {rebuilt.cluster_id} in epoch "
+        f"{rebuilt.cluster_epoch}. Start it and the brokers, then set each topic's retention and cleanup "
+        "policy, and create the users and ACLs again."
     )
