@@ -201,7 +201,10 @@ class HandlerPool:
 
     async def _work(self, slot: _Slot) -> None:
         member, monotonic, child = self._member, self._member.client.clock.monotonic, slot.child
-        while not self._is_cancelling:
+        task = asyncio.current_task()
+        assert task is not None
+        # A handler may cancel this task and return, and the cancellation must not hit the next job.
+        while not (self._is_cancelling or task.cancelling()):
             if slot.abandoned is not None and slot.thread.call is not None:
                 if member.stopped.is_set():  # `run` must not wait for work whose result is ignored.
                     return

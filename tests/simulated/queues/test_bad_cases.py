@@ -289,3 +289,22 @@ def test_taken_jobs_count_as_failed_if_an_exception_closes_the_consumer():
                 await job.retry()
 
     on_cluster(story)
+
+
+def test_a_handler_that_cancels_its_own_task_does_not_fail_the_next_job():
+    async def story(world):
+        deliveries = []
+
+        async def handle(job):
+            deliveries.append(job.offset)
+            if job.offset % 2:
+                await asyncio.sleep(0)
+            else:
+                asyncio.current_task().cancel()
+
+        await world.send(numbered(50))
+        async with world.consumer() as queue:
+            await queue.run(handle, concurrency=1, until="empty")
+        assert deliveries == list(range(50))
+
+    on_cluster(story)
