@@ -48,14 +48,19 @@ class OffsetTable:
         rows = connection.execute(of_topic).all()
         if any(row.connector_id == self._context.id for row in rows):
             return
-        for other in (row.connector_id for row in rows if row.next_offset > 0):
-            raise Refused(
-                f"another connector named '{self._context.name}' has written rows from {partition.topic}, "
-                "as when a sink was created or reset after a failover's restore point. To continue after "
-                f"them, run: UPDATE {self.table.fullname} SET connector_id = '{self._context.id}' WHERE "
-                f"connector_id = '{other}' AND topic_id = '{partition.topic_id}'. To insert them again, "
-                "delete those offsets instead"
-            )
+        if not (others := sorted({row.connector_id for row in rows if row.next_offset > 0})):
+            return
+        # The table does not tell which of several wrote last.
+        other, choice = others[0], ""
+        if len(others) > 1:
+            other, choice = "ID", f", where ID is the one of {', '.join(others)} that wrote last"
+        raise Refused(
+            f"another connector named '{self._context.name}' has written rows from {partition.topic}, "
+            "as when a sink was created or reset after a failover's restore point. To continue after "
+            f"them, run: UPDATE {self.table.fullname} SET connector_id = '{self._context.id}' WHERE "
+            f"connector_id = '{other}' AND topic_id = '{partition.topic_id}'{choice}. To insert them again, "
+            "delete those offsets instead"
+        )
 
     def read_all(self, connection: sa.Connection) -> dict[tuple[str, int], int]:
         """Return the connector's offsets by topic id and partition, without locking them."""
