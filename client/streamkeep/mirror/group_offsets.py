@@ -13,6 +13,7 @@ from typing import NamedTuple
 from streamkeep.admin.admin import Admin
 from streamkeep.client import Client
 from streamkeep.groups.offsets import CommittedOffset, fetch_offsets
+from streamkeep.mirror.moved_groups import CopiedOffsets
 from streamkeep.routing import ask_hosts, group_host
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import GroupNotEmptyError, StreamkeepError, UnknownGroupError, raise_if_error
@@ -48,6 +49,10 @@ class CopiedGroups(NamedTuple):
     """The work queues that keep their state, because their workers have finished jobs in the mirror."""
     partial_queues: list[str]
     """The work queues of which only the lowest unfinished offsets were copied."""
+    moved: set[str]
+    """Below feature level 11, the groups that keep later offsets, because they have committed in a mirror."""
+    rewound: set[str]
+    """Below feature level 11, the groups that were moved back, although they may have committed there."""
 
 
 async def commit_groups(
@@ -58,32 +63,39 @@ async def commit_groups(
     timeout_s: float,
     validate_only: bool = False,
     restored: dict[str, bytes] | None = None,
+    copied: CopiedOffsets | None = None,
 ) -> CopiedGroups:
     """Copy the group offsets and queue states in `points` (snapshots of the source's offsets) to the
     destination, for the topics in `mirrors`. Offsets that are already committed are skipped.
 
     A commit fails if the topic's mirror state has changed since `mirrors` was read, as after a failover. The
-    brokers do not move back a group that has committed in a mirror itself. `restored` lets a caller that
-    repeats the call skip the queues that have not changed; it is updated.
+    brokers do not move back a group that has committed in a mirror itself; below feature level 11, `copied`
+    is needed to recognize one. `restored` lets a caller that repeats the call skip the queues that have not
+    changed. Both are updated.
     """
     groups = _merged(points, mirrors)
     current = await fetch_offsets(client, dict.fromkeys(groups, ()), timeout_s=timeout_s)
-    if any(each.HasField("queue_state") for each in groups.values()) and not await _restores_queues(client):
-        for group in groups.values():
-            group.ClearField("queue_state")
-    copy = _Copy(client, mirrors, timeout_s, validate_only, {} if restored is None else restored)
+    copy = _Copy(client, mirrors, timeout_s, validate_only, {} if restored is None else restored, copied)
     ordered = list(groups.values())
+    is_delicate = any(it.HasField("queue_state") or _would_rewind(it, current[it.group]) for it in ordered)
+    if is_delicate and not await _has_recovery_level(client):
+        for group in ordered:
+            group.ClearField("queue_state")
+            copy.spare_moved(group, current[group.group])
     for start in range(0, len(ordered), GROUPS_AT_A_TIME):
         await asyncio.gather(
             *(copy.group(each, current[each.group]) for each in ordered[start : start + GROUPS_AT_A_TIME])
         )
     for name in copy.restored.keys() - groups.keys():
         del copy.restored[name]
+    if copied is not None:
+        copied.forget_others(groups, mirrors.values())
+    copy.result.rewound.difference_update(copy.result.active, copy.result.failed)
     copy.result.active.sort()
     return copy.result
 
 
-async def _restores_queues(client: Client) -> bool:
+async def _has_recovery_level(client: Client) -> bool:
     admin = Admin(client, request_timeout_ms=round(client.request_timeout_s * 1_000))
     return (await admin.describe_cluster()).feature_level >= RECOVERY_FEATURE_LEVEL
 
@@ -122,7 +134,24 @@ class _Copy:
     timeout_s: float
     validate_only: bool
     restored: dict[str, bytes]
-    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], []))
+    copied: CopiedOffsets | None
+    result: CopiedGroups = field(default_factory=lambda: CopiedGroups([], {}, [], [], [], set(), set()))
+
+    def spare_moved(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
+        """Remove from `group` the offsets that would undo its own commits in the mirrors."""
+        if self.copied is None or isinstance(current, StreamkeepError):
+            return
+        for topic in group.topics:
+            for at, each in reversed(list(enumerate(topic.partitions))):
+                found = current.get(TopicPartition(topic.topic, each.partition))
+                if found is None or found.offset <= each.offset:
+                    continue
+                mirror = self.mirrors[topic.topic]
+                if has_moved := self.copied.has_moved(group.group, mirror, each.partition, found):
+                    self.result.moved.add(group.group)
+                    del topic.partitions[at]
+                elif has_moved is None:
+                    self.result.rewound.add(group.group)
 
     async def group(self, group: GroupPoint, current: Offsets | StreamkeepError) -> None:
         """Copy one group, which has the offsets `current` in the destination, and note the outcome."""
@@ -141,6 +170,10 @@ class _Copy:
                 self.result.behind.append(group.group)
         except StreamkeepError as error:
             self.result.failed[group.group] = error
+        else:
+            if self.copied is not None and not self.validate_only:
+                for each in group.topics:
+                    self.copied.note(group.group, self.mirrors[each.topic], each.partitions)
 
     async def _restore(self, group: GroupPoint, current: Offsets) -> None:
         topic, letters = group.topics[0], self.mirrors.get(group.queue.dead_letters)
@@ -182,6 +215,14 @@ class _Copy:
         return await group_host(self.client, request.queue).call(
             ALTER_QUEUE, request, timeout_s=self.timeout_s
         )
+
+
+def _would_rewind(group: GroupPoint, current: Offsets | StreamkeepError) -> bool:
+    return not isinstance(current, StreamkeepError) and any(
+        (found := current.get(TopicPartition(topic.topic, each.partition))) and found.offset > each.offset
+        for topic in group.topics
+        for each in topic.partitions
+    )
 
 
 def _is_behind(wanted: TopicOffsets, current: Offsets) -> bool:

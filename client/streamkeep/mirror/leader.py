@@ -26,6 +26,7 @@ from streamkeep.mirror.checkpoints import MAX_ERROR_BYTES
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.destination import Destination
 from streamkeep.mirror.group_offsets import COPY_GROUPS, commit_groups
+from streamkeep.mirror.moved_groups import CopiedOffsets
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
 from streamkeep.mirror.source import Source, SourceTopic
@@ -84,7 +85,7 @@ class Leader:
         self._deleted_below: dict[TopicPartition, int] = {}
         self._source_points: dict[str, TopicPoint] = {}
         self._growing: set[str] = set()
-        self._first_topics: Collection[str] | None = None
+        self._first_topics: set[str] | None = None
         self._acls: AclCopier | None = None
         self._errors: dict[str, str] = {}
         self._active_groups: list[str] = []
@@ -167,8 +168,10 @@ class Leader:
         )
         plans = planning.plan_topics(config, source, destination.cluster_id, destination.topics)
         if self._first_topics is None:
-            is_new = not any(each.mirror.link == config.name for each in destination.topics.values())
-            self._first_topics = set(source.topics) if is_new else ()
+            has_mirrors = any(each.mirror.link == config.name for each in destination.topics.values())
+            missed = {each.topic for each in destination.state.status.topics if each.state == State.MISSING}
+            is_new = not has_mirrors and not destination.state.points
+            self._first_topics = source.topics.keys() - missed if is_new else set()
         has_changed = False
         for what in [each for each in self._errors if each.startswith("update topic ")]:
             if what.removeprefix("update topic ") not in plans:
@@ -201,6 +204,8 @@ class Leader:
             return True
         if source is None or mirror is None or plan.state is not State.COPYING:
             return False
+        if self._first_topics:  # If this mirror is deleted, its successor must not begin later.
+            self._first_topics.discard(source.name)
         if source.generation > mirror.mirror.generation:  # A later promotion must outrank the source's.
             change = MirrorChange(topic_id=mirror.topic_id, expected_version=mirror.mirror.version)
             change.state, change.generation = TOPIC_MIRROR, source.generation
@@ -324,6 +329,7 @@ class Leader:
     async def _follow_groups(self) -> None:
         destination = self._destination
         restored: dict[str, bytes] = {}
+        given = CopiedOffsets(destination.state, destination.topics.values())
         while True:
             await self._has_stored.wait()
             async with self._job(COPY_GROUPS):
@@ -331,8 +337,14 @@ class Leader:
                 mirrors = destination.mirrors
                 points = [each.point for each in map(destination.state.point_of, mirrors.values()) if each]
                 copied = await commit_groups(
-                    self._client, points, mirrors, timeout_s=CALL_TIMEOUT_S, restored=restored
+                    self._client, points, mirrors, timeout_s=CALL_TIMEOUT_S, restored=restored, copied=given
                 )
+                for group in sorted(copied.rewound):
+                    _logger.warning(
+                        "group %s was moved back to the source's offsets; below feature level 11, it is "
+                        "unknown whether it had committed later ones in the mirror",
+                        group,
+                    )
                 self._active_groups = copied.active
                 for group, error in copied.failed.items():
                     raise type(error)(f"group {group}: {error.message}")

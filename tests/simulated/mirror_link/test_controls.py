@@ -76,3 +76,25 @@ async def test_a_paused_topic_is_reported_holds_up_no_other_and_catches_up_when_
     assert await west.admin.resume_mirror("dr", ["t"]) == ["t"]
     await regions.caught_up(config)
     assert await west.values("t") == [[b"new"]]
+
+
+@in_two_regions
+async def test_latest_applies_only_to_the_first_mirror_of_a_topic_that_was_there_at_first(regions):
+    east, west, config = regions.east, regions.west, replace(regions.config("t"), start="latest")
+    link = regions.start_link(config)
+    await regions.sleep(4)
+    await regions.stop_link(link)
+    await east.admin.create_topic("t", partitions=1)
+    await east.write("t", [b"new"])
+    await regions.run_link(config)
+    assert await west.values("t") == [[b"new"]]
+
+    await east.admin.create_topic("u", partitions=1)
+    link = await regions.run_link(config := replace(config, name="other", topics=("u",)))
+    await east.write("u", [b"new"])
+    for is_stopped in (False, True):
+        if is_stopped:
+            await regions.stop_link(link)
+        await west.admin.delete_topic("u")
+        await (regions.run_link if is_stopped else regions.caught_up)(config)
+        assert await west.values("u") == [[b"new"]]

@@ -178,3 +178,14 @@ async def test_a_switchover_names_a_group_that_was_deleted_in_the_source(regions
     await regions.east.admin.delete_groups(["g"])
     (warning,) = (await regions.operate(switchover, config, dry_run=True)).warnings
     assert warning.startswith("the groups or queues g have offsets that only the destination has")
+
+
+@in_two_regions
+async def test_a_failover_without_a_restore_point_warns_that_the_acls_may_be_stale(regions):
+    config, link = await with_rule(regions, regions.east)
+    await regions.operate(switchover, config)
+    await regions.stop_link(link)
+    await regions.west.admin.remove_acls([RULE])
+    warnings = (await regions.operate(fail_over, config.reversed(), keep_all=True)).warnings
+    assert [each for each in warnings if each.startswith("the link had not copied the latest ACLs")]
+    assert await regions.east.admin.list_acls() == [RULE]

@@ -292,13 +292,13 @@ class Promotion:
         """Give the groups their offsets in the source, or with `dry_run` only check that this is possible."""
         points = self._group_points(mirrors, state)
         await move_groups(
-            self._client, points, mirrors, self._report, is_exact=self._is_exact, dry_run=dry_run
+            self._client, points, mirrors, state, self._report, is_exact=self._is_exact, dry_run=dry_run
         )
 
     async def check_groups(self, mirrors: Sequence[TopicInfo], state: LinkState) -> None:
         """Raise MirrorOperationError if a switchover could not give some group its offsets."""
         points = self._group_points(mirrors, state)
-        await move_groups(self._client, points, mirrors, Report(), is_exact=True, dry_run=True)
+        await move_groups(self._client, points, mirrors, state, Report(), is_exact=True, dry_run=True)
 
     def _group_points(self, mirrors: Sequence[TopicInfo], state: LinkState) -> list[RestorePoint]:
         if self.source_groups is not None:

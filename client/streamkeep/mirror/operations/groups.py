@@ -6,9 +6,11 @@ from collections.abc import Collection, Sequence
 
 from streamkeep.client import Client
 from streamkeep.mirror.group_offsets import CopiedGroups, commit_groups
+from streamkeep.mirror.moved_groups import CopiedOffsets
 from streamkeep.mirror.operations import losses
 from streamkeep.mirror.operations.plans import MirrorOperationError, Report, listed
 from streamkeep.mirror.operations.steps import admin_of
+from streamkeep.mirror.state import LinkState
 from streamkeep_common.errors import StaleMirrorVersionError, StreamkeepError
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.restore_points_pb2 import RestorePoint
@@ -18,6 +20,7 @@ async def move_groups(
     client: Client,
     points: Sequence[RestorePoint],
     mirrors: Sequence[TopicInfo],
+    state: LinkState,
     report: Report,
     *,
     is_exact: bool,
@@ -28,8 +31,10 @@ async def move_groups(
     With `is_exact`, raise MirrorOperationError instead of warning of a group that cannot be moved.
     """
     by_name = {each.name: each for each in mirrors}
-    timeout_s = client.request_timeout_s
-    copied = await commit_groups(client, points, by_name, timeout_s=timeout_s, validate_only=dry_run)
+    timeout_s, given = client.request_timeout_s, CopiedOffsets(state, mirrors)
+    copied = await commit_groups(
+        client, points, by_name, timeout_s=timeout_s, validate_only=dry_run, copied=given
+    )
     for error in copied.failed.values():
         if error.retriable or isinstance(error, StaleMirrorVersionError):
             raise error
@@ -43,12 +48,14 @@ async def move_groups(
                 failures[0], advice="Correct that in the destination, or add the group to `exclude_groups`."
             )
         await _check_active(client, copied, points, mirrors)
-    report.warnings += [*failures, *losses.queue_warnings(copied, points, by_name)]
+    report.warnings += [
+        *failures,
+        *losses.moved_group_warnings(copied),
+        *losses.queue_warnings(copied, points, by_name),
+    ]
     groups = {group.group for point in points for group in point.groups}
-    report.groups, report.active_groups = (
-        sorted(groups.difference(copied.active, copied.failed)),
-        copied.active,
-    )
+    report.groups = sorted(groups.difference(copied.active, copied.failed))
+    report.active_groups = copied.active
 
 
 async def _check_active(

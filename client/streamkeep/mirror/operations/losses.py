@@ -105,6 +105,20 @@ def left_out_warnings(state: LinkState, mirrors: Sequence[TopicInfo]) -> Iterato
         yield f"an operator has made the link skip {sum(skips.values()):,} offsets of {listed(skips)}"
 
 
+def moved_group_warnings(copied: CopiedGroups) -> Iterator[str]:
+    """Yield warnings about the groups that are ahead in a destination below feature level 11."""
+    if copied.moved:
+        yield (
+            f"the groups {listed(copied.moved)} have read further in the mirrors, and continue from there; "
+            "use `streamctl group reset` if they should go back"
+        )
+    if copied.rewound:
+        yield (
+            f"the groups {listed(copied.rewound)} go back to the source's offsets; below feature level 11, "
+            "it is unknown whether they have committed later ones in the mirrors"
+        )
+
+
 def queue_warnings(
     copied: CopiedGroups, points: Iterable[RestorePoint], moved: Collection[str]
 ) -> Iterator[str]:

@@ -1,0 +1,76 @@
+"""In clusters whose brokers do not mark a group's own commits, a link still does not undo them silently."""
+
+from dataclasses import replace
+
+import pytest
+
+from streamkeep import Consumer
+from streamkeep.mirror.operations.failback import failback
+from streamkeep.mirror.operations.switchover import switchover
+from tests.sim.regions import in_two_regions
+from tests.simulated.mirror_operations.scenes import fail_over, mirrored
+
+FOLLOWS_S = 3
+
+
+@pytest.fixture(autouse=True)
+def _level_10(monkeypatch):
+    monkeypatch.setattr("streamkeep_coordinator.metadata.cluster.MAX_FEATURE_LEVEL", 10)
+
+
+async def read(region, group="g"):
+    async with Consumer(region.client, group=group, idle_timeout_ms=500) as consumer:
+        await consumer.subscribe("t")
+        count = len([each async for each in consumer])
+        await consumer.commit()
+    return count
+
+
+@pytest.mark.parametrize("operation", [switchover, fail_over])
+def test_the_link_follows_a_reset_but_keeps_a_commit_in_the_mirror_even_after_a_restart(operation):
+    @in_two_regions
+    async def story(regions):
+        (config, link), east, west = await mirrored(regions), regions.east, regions.west
+
+        async def after(side, offset):
+            await side.admin.alter_group_offsets("g", {("t", 0): offset})
+            await regions.sleep(FOLLOWS_S)
+            return await west.offset("t")
+
+        await east.write("t", [b"more"] * 10)
+        steps = ((east, 4), (east, 0), (west, 5), (east, 3), (east, 7), (west, 9))
+        assert [await after(*each) for each in steps] == [4, 0, 5, 5, 7, 9]
+        await regions.stop_link(link)
+        await regions.run_link(config)
+        (warning,) = (await regions.operate(operation, config)).warnings
+        assert warning.startswith("the groups g have read further") and await west.offset("t") == 9
+
+    story()
+
+
+@in_two_regions
+async def test_a_group_that_the_link_has_never_copied_is_kept_or_named(regions):
+    east, west, config = regions.east, regions.west, regions.config("t")
+    await east.admin.create_topic("t", partitions=1)
+    await east.write("t", [b"old"] * 10)
+    await regions.run_link(replace(config, groups=()))
+    await read(west, "reader")
+    await west.admin.alter_group_offsets("set", {("t", 0): 5})
+    for group in ("reader", "set"):
+        await east.admin.alter_group_offsets(group, {("t", 0): 1})
+    kept, rewound = (await regions.operate(switchover, config)).warnings
+    assert kept.startswith("the groups reader have read") and rewound.startswith("the groups set go back")
+    assert [await west.offset("t", each) for each in ("reader", "set")] == [10, 1]
+
+
+@in_two_regions
+async def test_a_reversed_link_moves_back_a_group_that_had_read_lost_records(regions):
+    (config, link), east = await mirrored(regions), regions.east
+    await regions.stop_link(link)
+    await east.write("t", [b"lost"] * 3)
+    await read(east)
+    await regions.operate(fail_over, config)
+    await regions.operate(failback, config)
+    await regions.run_link(config.reversed())
+    await regions.sleep(FOLLOWS_S)
+    assert await east.offset("t") == 1
