@@ -64,7 +64,12 @@ async def test_a_sink_that_is_newer_than_the_restore_point_refuses_to_repeat_row
         with pytest.raises(Refused, match="To continue after them") as refusal:
             await run_once(west.bootstrap, sql)
         with closing(sqlite3.connect(database, isolation_level=None)) as connection:
-            connection.execute(re.search(r"UPDATE .*'", str(refusal.value))[0])
+            update = re.search(r"UPDATE (\S+) .*'", str(refusal.value))
+            older = "'older', topic_id, partition_number, 1, connector, topic"
+            connection.execute(f"INSERT INTO {update[1]} SELECT {older} FROM {update[1]}")
+            with pytest.raises(Refused, match=r"where ID is the one of \w+, older that wrote last"):
+                await run_once(west.bootstrap, sql)
+            connection.execute(update[0])
             for sink in (files, sql):
                 await run_once(west.bootstrap, sink)
             assert sorted(n for (n,) in connection.execute("SELECT n FROM orders")) == list(range(8))

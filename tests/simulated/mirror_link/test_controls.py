@@ -10,7 +10,7 @@ from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
 from tests.sim.regions import in_two_regions
-from tests.simulated.mirror_operations.scenes import fail_over, topic_status
+from tests.simulated.mirror_operations.scenes import fail_over, move_from_kafka, topic_status
 
 
 @in_two_regions
@@ -67,8 +67,9 @@ async def test_a_paused_topic_is_reported_holds_up_no_other_and_catches_up_when_
     )
     assert (await west.values("t"), await west.values("u")) == ([[]], [[b"new"]])
     assert "t (paused)" in (await regions.operate(fail_over, config, dry_run=True)).warnings[0]
-    with pytest.raises(MirrorOperationError, match="paused"):
-        await regions.operate(switchover, config)
+    for operation in (switchover, move_from_kafka):
+        with pytest.raises(MirrorOperationError, match="paused"):
+            await regions.operate(operation, config)
     with pytest.raises(errors.InvalidRequestError, match="typo is not a mirror"):
         await west.admin.resume_mirror("dr", ["t", "typo"])
     with pytest.raises(errors.InvalidRequestError, match="does not copy from Kafka"):

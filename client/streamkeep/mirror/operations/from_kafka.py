@@ -17,7 +17,7 @@ from streamkeep.mirror.operations.drill import DrillReport
 from streamkeep.mirror.operations.failover import Promotion
 from streamkeep.mirror.operations.losses import left_out_warnings, missing_topic_warnings
 from streamkeep.mirror.operations.plans import MirrorOperationError, Report, listed
-from streamkeep.mirror.operations.readiness import check_inactive, leftover_group_warnings
+from streamkeep.mirror.operations.readiness import check_inactive, check_not_paused, leftover_group_warnings
 from streamkeep.mirror.operations.retention import is_compacted, retention_losses
 from streamkeep.mirror.operations.steps import (
     LINK_ADVICE,
@@ -26,6 +26,7 @@ from streamkeep.mirror.operations.steps import (
     for_each,
     namesakes,
     silently,
+    stored_state,
 )
 from streamkeep.mirror.operations.switchover import CATCH_UP_S, MAX_LAG_S, resume_copying
 from streamkeep.mirror.planning import setting_changes, uncopied_offsets
@@ -119,6 +120,7 @@ async def _plan(
     selected = plans.select_topics(config.name, await topics_of_link(destination, config.name), topics)
     mirrors, report = plans.plan_failover(selected)
     plans.check_not_cut(mirrors)
+    check_not_paused(mirrors, await stored_state(destination, config.name))
     report.warnings += await _late_writes(source, [each for each in selected if each not in mirrors])
     if mirrors and not topics:
         described = (await source.describe()).topics

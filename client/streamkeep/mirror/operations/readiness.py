@@ -26,7 +26,7 @@ from streamkeep.mirror.operations.steps import (
 )
 from streamkeep.mirror.planning import State, acl_changes, acls_of_link
 from streamkeep.mirror.source import SourcePartition
-from streamkeep.mirror.state import read_checkpoints
+from streamkeep.mirror.state import LinkState, read_checkpoints
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StreamkeepError
 from streamkeep_common.limits import KIB
@@ -44,6 +44,15 @@ def check_inactive(active: Sequence[str]) -> None:
         raise MirrorOperationError(
             f"these groups still have members in the source cluster: {listed(active)}",
             advice="Stop their consumers, so that their offsets are final, and run the switchover again.",
+        )
+
+
+def check_not_paused(mirrors: Sequence[TopicInfo], state: LinkState) -> None:
+    """Raise MirrorOperationError if an operator has paused the copying of one of the mirrors."""
+    if paused := [each.name for each in mirrors if state.control_of(each).is_paused]:
+        raise MirrorOperationError(
+            f"the link is paused for {listed(paused)}",
+            advice="Run `streamctl mirror resume`, or switch over only the other topics with --topic.",
         )
 
 

@@ -173,11 +173,7 @@ class _Move:
         config, source, destination = self._config, self._source, self._destination
         self._progress("checking that the link is up to date")
         await stored.read()
-        if paused := [each.name for each in mirrors if stored.state.control_of(each).is_paused]:
-            raise MirrorOperationError(
-                f"the link is paused for {listed(paused)}",
-                advice="Run `streamctl mirror resume`, or switch over only the other topics with --topic.",
-            )
+        readiness.check_not_paused(mirrors, stored.state)
         await check_may_change(source, old, config.name)
         await check_may_change(destination, mirrors, config.name)
         self._promotion.source_groups = groups = await readiness.final_groups(config, source, old)
