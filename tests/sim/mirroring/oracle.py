@@ -175,12 +175,14 @@ class Oracle:
     def check_saved(self, report, lost, saved, old):
         """Check that a failback has saved the `lost` writes of the cluster `old`, or says that it has not."""
         expired = {each.topic_partition.topic: each.expired_offsets for each in report.partitions}
+        # Compaction may remove a replaced value between the look at `old` and the failback.
+        lasting = (old.writes - old.of(TABLE)).union({it.key: it for it in sorted(old.of(TABLE))}.values())
         for topic in TOPICS:
             missing = sorted(
                 each for each in lost if each.topic == topic and each.value not in {None, *saved}
             )
             is_admitted = len(missing) <= expired[topic] and warns(report, "cannot be saved", f"{topic}-0")
-            is_compacted = not old.writes.intersection(missing) and warns(report, "compaction", f"{topic}-0")
+            is_compacted = not lasting.intersection(missing) and warns(report, "compaction", f"{topic}-0")
             require(not missing or is_admitted or is_compacted, TRUE_VERDICT, f"{missing} were not saved")
 
 
