@@ -135,7 +135,8 @@ def is_same(first: Schema, second: Schema) -> bool:
 
 
 def _canonical(text: str) -> bytes:
-    return msgspec.json.encode(json.loads(text, parse_float=Decimal), order="sorted")
+    encoder = msgspec.json.Encoder(decimal_format="number", order="sorted")
+    return encoder.encode(json.loads(text, parse_float=Decimal))
 
 
 def _set_parts(value: object) -> object:

@@ -8,10 +8,12 @@ from functools import partial
 from typing import Any
 
 import msgspec
+from google.protobuf.message import Message
 
 from streamkeep.datatypes.declarations import ColumnType
 from streamkeep.datatypes.ticks import Moment, Ticks, moment_text
 from streamkeep.datatypes.values import compact, with_quoted_floats
+from streamkeep.serializers.registry.checking import AvroChecker, check_message
 from streamkeep.serializers.registry.formats import JsonFormat
 from streamkeep.serializers.registry.serializer import (
     MAX_LOOKUPS,
@@ -29,7 +31,7 @@ class JsonReader(RegistrySerializer):
 
     def __init__(self, url: str, **access: Any) -> None:
         super().__init__(url, **access)
-        self._validators: dict[int, JsonFormat] = {}
+        self._validators: dict[int, JsonFormat | AvroChecker] = {}
 
     schema_id = staticmethod(_schema_id)
 
@@ -52,13 +54,18 @@ class JsonReader(RegistrySerializer):
         return column_type, _encode(with_quoted_floats(value)) if b"null" in text else text
 
     def validate(self, data: bytes) -> None:
-        """Raise ValueError unless the data fits its schema. It blocks to fetch a JSON Schema's references."""
+        """Raise ValueError unless the data fits its schema. It blocks to fetch a schema's references."""
         value = self.decode(data)
-        if self._reader(data).is_json:
-            if (schema_id := _schema_id(data)) not in self._validators:
-                schema = self._client.by_id(schema_id)
-                self._validators[schema_id] = self._compile(schema_id, schema, {"JSON": JsonFormat})
-            self._validators[schema_id].encode(value)
+        if isinstance(value, Message):
+            check_message(value)
+            return
+        if (schema_id := _schema_id(data)) not in self._validators:
+            schema, kinds = self._client.by_id(schema_id), {"JSON": JsonFormat, "AVRO": AvroChecker}
+            self._validators[schema_id] = self._compile(schema_id, schema, kinds)
+        if isinstance(validator := self._validators[schema_id], AvroChecker):
+            validator.check(data[PREFIX_BYTES:])
+        else:
+            validator.encode(value)
 
 
 def _time_text(value: object) -> str:
