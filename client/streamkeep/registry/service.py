@@ -139,7 +139,7 @@ class Registry:
         schema = StoredSchema(
             schema_type=offer.schema_type, text=offer.text, references=references, metadata=offer.metadata
         )
-        source = _source_of(state, schema)
+        source = _source_of(state, schema, is_strict=not deleted)
         check_limits(source)
         try:
             parsed = await self._checker.parse(source)
@@ -200,15 +200,19 @@ def _resolved(state: State, reference: SchemaReference, *, deleted: bool) -> Sch
     return SchemaReference(name=reference.name, subject=found.subject, version=found.number, id=found.id)
 
 
-def _source_of(state: State, schema: StoredSchema) -> Schema:
-    """Gather a schema's direct and indirect references. Of several with one name, the first found counts."""
-    seen: set[str] = set()
+def _source_of(state: State, schema: StoredSchema, *, is_strict: bool = False) -> Schema:
+    """Gather a schema's direct and indirect references.
+
+    Clients disagree on which of several with one name counts, so with `is_strict` all are kept, and parsing
+    refuses them if they differ. Otherwise, as for an imported schema, the first found counts.
+    """
+    seen: set[tuple[str, int]] = set()
     texts: list[tuple[str, str]] = []
 
     def visit(references: Iterable[SchemaReference]) -> None:
         for each in references:
-            if each.name not in seen:
-                seen.add(each.name)
+            if (key := (each.name, each.id if is_strict else 0)) not in seen:
+                seen.add(key)
                 if len(seen) > MAX_REFERENCES:
                     raise InvalidSchemaError(f"a schema may have at most {MAX_REFERENCES} references in all")
                 inner = state.stored(each.id)

@@ -17,7 +17,13 @@ from streamkeep.registry.ids import Era
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common import methods
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import NoQuorumError, TopicExistsError, UnknownTopicError, raise_if_error
+from streamkeep_common.errors import (
+    NoQuorumError,
+    TopicExistsError,
+    UnknownTopicError,
+    UnknownTransactionalIdError,
+    raise_if_error,
+)
 from streamkeep_common.topics import SCHEMAS_TOPIC
 from streamkeep_proto.v1.coordinator_pb2 import DescribeTopicsRequest, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_WRITABLE, MirrorRecord
@@ -48,12 +54,37 @@ class Standing(NamedTuple):
 
 
 async def ensure_topic(client: Client) -> None:
-    """Create the topic if it is missing. Using an existing one needs no permission to create it."""
+    """Create the topic if it is missing. Using an existing one needs no permission to create it.
+
+    Raises StartError if it was deleted, so that a restarted process does not issue the same ids again.
+    """
+    if await _exists(client, SCHEMAS_TOPIC):
+        return
+    # Another process may have created the topic and written to it since the first look.
+    if await _has_had_a_writer(client) and not await _exists(client, SCHEMAS_TOPIC):
+        raise StartError(
+            f"the topic {SCHEMAS_TOPIC} was deleted, and a new one would give its ids to other schemas",
+            advice=f"To start again, run `streamctl topic create {SCHEMAS_TOPIC} --partitions 1 "
+            "--set cleanup_policy=compact`, and import the old schemas before clients use the registry.",
+        )
+    with suppress(TopicExistsError):
+        await Admin(client).create_topic(SCHEMAS_TOPIC, partitions=1, settings=_SETTINGS)
+
+
+async def _has_had_a_writer(client: Client) -> bool:
     try:
-        await _describe(client, SCHEMAS_TOPIC)
+        await Admin(client).describe_transaction(SCHEMAS_TOPIC)
+    except UnknownTransactionalIdError:
+        return False
+    return True
+
+
+async def _exists(client: Client, name: str) -> bool:
+    try:
+        await _describe(client, name)
     except UnknownTopicError:
-        with suppress(TopicExistsError):
-            await Admin(client).create_topic(SCHEMAS_TOPIC, partitions=1, settings=_SETTINGS)
+        return False
+    return True
 
 
 async def standing_of(client: Client) -> Standing:
@@ -85,9 +116,7 @@ async def has_mirrored_topics(client: Client) -> bool:
 async def lost_schemas(client: Client) -> dict[int, StoredSchema]:
     """Return the schemas that failovers and failbacks have cut from the topic, by id, oldest first."""
     name = diverged_topic(SCHEMAS_TOPIC)
-    try:
-        await _describe(client, name)
-    except UnknownTopicError:
+    if not await _exists(client, name):
         return {}
     found = {}
     for key, value in (await load(client, TopicPartition(name, 0), prefix=b"schema/")).items():
