@@ -1558,7 +1558,7 @@ class Admin:
         """Return all ACL rules, sorted by principal."""
         acls: list[Acl] = []
         while True:
-            request = ListAclsRequest(after=acl_to_record(acls[-1]) if acls else None)
+            request = ListAclsRequest(after=acl_to_record(acls[-1]) if acls else None, with_subjects=True)
             response = await self._ask(Target.ANY, methods.LIST_ACLS, request)
             acls += map(acl_from_record, response.acls)
             if not response.more:

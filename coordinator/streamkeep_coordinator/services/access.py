@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from streamkeep_common import methods
 from streamkeep_common.authorization.authorizer import Authorizer
-from streamkeep_common.authorization.terms import ANY_PRINCIPAL
+from streamkeep_common.authorization.terms import ANY_PRINCIPAL, SUBJECT
 from streamkeep_common.authorization.validation import check_attempt
 from streamkeep_common.errors import StreamkeepError, to_proto
 from streamkeep_common.image import Acl, ClusterImage
@@ -149,7 +149,10 @@ def _list_users(image: ClusterImage, _request: ListUsersRequest) -> ListUsersRes
 
 def _list_acls(image: ClusterImage, request: ListAclsRequest) -> ListAclsResponse:
     after = acl_from_record(request.after)
-    page = list(islice((acl for acl in image.access.sorted_acls() if acl > after), ACLS_PER_PAGE + 1))
+    known = (
+        acl for acl in image.access.sorted_acls() if request.with_subjects or acl.resource_type != SUBJECT
+    )
+    page = list(islice((acl for acl in known if acl > after), ACLS_PER_PAGE + 1))
     return ListAclsResponse(acls=map(acl_to_record, page[:ACLS_PER_PAGE]), more=len(page) > ACLS_PER_PAGE)
 
 

@@ -26,7 +26,7 @@ from streamkeep_proto.v1 import errors_pb2 as streamkeep__proto_dot_v1_dot_error
 from streamkeep_proto.v1 import metadata_pb2 as streamkeep__proto_dot_v1_dot_metadata__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'streamkeep_proto/v1/authorization.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a\"streamkeep_proto/v1/metadata.proto\"z\n\x10\x41lterUserRequest\x12\'\n\x04user\x18\x01 \x01(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x0e\n\x06\x63reate\x18\x02 \x01(\x08\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\x12\x16\n\x0eonly_mechanism\x18\x04 \x01(\t\"I\n\x11\x41lterUserResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\"\x12\n\x10ListUsersRequest\"z\n\x11ListUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\r\n\x05names\x18\x02 \x03(\t\x12\x31\n\nmechanisms\x18\x03 \x03(\x0b\x32\x1d.streamkeep.v1.UserMechanisms\"\x86\x01\n\x0eUserMechanisms\x12\x41\n\niterations\x18\x01 \x03(\x0b\x32-.streamkeep.v1.UserMechanisms.IterationsEntry\x1a\x31\n\x0fIterationsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"z\n\x10\x41lterAclsRequest\x12%\n\x03\x61\x64\x64\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12(\n\x06remove\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\"\x9e\x01\n\x11\x41lterAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\'\n\x05\x61\x64\x64\x65\x64\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12)\n\x07removed\x18\x03 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x04 \x03(\t\":\n\x0fListAclsRequest\x12\'\n\x05\x61\x66ter\x18\x01 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\"m\n\x10ListAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12&\n\x04\x61\x63ls\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x0c\n\x04more\x18\x03 \x01(\x08\"m\n\x12\x43heckAccessRequest\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\toperation\x18\x03 \x01(\t\x12\x15\n\rresource_type\x18\x04 \x01(\t\x12\x0c\n\x04name\x18\x05 \x01(\t\"\x94\x01\n\x13\x43heckAccessResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x61llowed\x18\x02 \x01(\x08\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12%\n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x05 \x03(\t\"U\n\x11\x41lterQuotaRequest\x12)\n\x05quota\x18\x01 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"v\n\x12\x41lterQuotaResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12)\n\x05quota\x18\x02 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x10\n\x08warnings\x18\x03 \x03(\t\"\x13\n\x11ListQuotasRequest\"e\n\x12ListQuotasResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12*\n\x06quotas\x18\x02 \x03(\x0b\x32\x1a.streamkeep.v1.QuotaRecord2\xc8\x04\n\rAccessService\x12N\n\tAlterUser\x12\x1f.streamkeep.v1.AlterUserRequest\x1a .streamkeep.v1.AlterUserResponse\x12N\n\tListUsers\x12\x1f.streamkeep.v1.ListUsersRequest\x1a .streamkeep.v1.ListUsersResponse\x12N\n\tAlterAcls\x12\x1f.streamkeep.v1.AlterAclsRequest\x1a .streamkeep.v1.AlterAclsResponse\x12K\n\x08ListAcls\x12\x1e.streamkeep.v1.ListAclsRequest\x1a\x1f.streamkeep.v1.ListAclsResponse\x12T\n\x0b\x43heckAccess\x12!.streamkeep.v1.CheckAccessRequest\x1a\".streamkeep.v1.CheckAccessResponse\x12Q\n\nAlterQuota\x12 .streamkeep.v1.AlterQuotaRequest\x1a!.streamkeep.v1.AlterQuotaResponse\x12Q\n\nListQuotas\x12 .streamkeep.v1.ListQuotasRequest\x1a!.streamkeep.v1.ListQuotasResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'streamkeep_proto/v1/authorization.proto\x12\rstreamkeep.v1\x1a streamkeep_proto/v1/errors.proto\x1a\"streamkeep_proto/v1/metadata.proto\"z\n\x10\x41lterUserRequest\x12\'\n\x04user\x18\x01 \x01(\x0b\x32\x19.streamkeep.v1.UserRecord\x12\x0e\n\x06\x63reate\x18\x02 \x01(\x08\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\x12\x16\n\x0eonly_mechanism\x18\x04 \x01(\t\"I\n\x11\x41lterUserResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\"\x12\n\x10ListUsersRequest\"z\n\x11ListUsersResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\r\n\x05names\x18\x02 \x03(\t\x12\x31\n\nmechanisms\x18\x03 \x03(\x0b\x32\x1d.streamkeep.v1.UserMechanisms\"\x86\x01\n\x0eUserMechanisms\x12\x41\n\niterations\x18\x01 \x03(\x0b\x32-.streamkeep.v1.UserMechanisms.IterationsEntry\x1a\x31\n\x0fIterationsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\"z\n\x10\x41lterAclsRequest\x12%\n\x03\x61\x64\x64\x18\x01 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12(\n\x06remove\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\"\x9e\x01\n\x11\x41lterAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\'\n\x05\x61\x64\x64\x65\x64\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12)\n\x07removed\x18\x03 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x04 \x03(\t\"Q\n\x0fListAclsRequest\x12\'\n\x05\x61\x66ter\x18\x01 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x15\n\rwith_subjects\x18\x02 \x01(\x08\"m\n\x10ListAclsResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12&\n\x04\x61\x63ls\x18\x02 \x03(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x0c\n\x04more\x18\x03 \x01(\x08\"m\n\x12\x43heckAccessRequest\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0c\n\x04host\x18\x02 \x01(\t\x12\x11\n\toperation\x18\x03 \x01(\t\x12\x15\n\rresource_type\x18\x04 \x01(\t\x12\x0c\n\x04name\x18\x05 \x01(\t\"\x94\x01\n\x13\x43heckAccessResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12\x0f\n\x07\x61llowed\x18\x02 \x01(\x08\x12\x0e\n\x06reason\x18\x03 \x01(\t\x12%\n\x03\x61\x63l\x18\x04 \x01(\x0b\x32\x18.streamkeep.v1.AclRecord\x12\x10\n\x08warnings\x18\x05 \x03(\t\"U\n\x11\x41lterQuotaRequest\x12)\n\x05quota\x18\x01 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x15\n\rvalidate_only\x18\x02 \x01(\x08\"v\n\x12\x41lterQuotaResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12)\n\x05quota\x18\x02 \x01(\x0b\x32\x1a.streamkeep.v1.QuotaRecord\x12\x10\n\x08warnings\x18\x03 \x03(\t\"\x13\n\x11ListQuotasRequest\"e\n\x12ListQuotasResponse\x12#\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x14.streamkeep.v1.Error\x12*\n\x06quotas\x18\x02 \x03(\x0b\x32\x1a.streamkeep.v1.QuotaRecord2\xc8\x04\n\rAccessService\x12N\n\tAlterUser\x12\x1f.streamkeep.v1.AlterUserRequest\x1a .streamkeep.v1.AlterUserResponse\x12N\n\tListUsers\x12\x1f.streamkeep.v1.ListUsersRequest\x1a .streamkeep.v1.ListUsersResponse\x12N\n\tAlterAcls\x12\x1f.streamkeep.v1.AlterAclsRequest\x1a .streamkeep.v1.AlterAclsResponse\x12K\n\x08ListAcls\x12\x1e.streamkeep.v1.ListAclsRequest\x1a\x1f.streamkeep.v1.ListAclsResponse\x12T\n\x0b\x43heckAccess\x12!.streamkeep.v1.CheckAccessRequest\x1a\".streamkeep.v1.CheckAccessResponse\x12Q\n\nAlterQuota\x12 .streamkeep.v1.AlterQuotaRequest\x1a!.streamkeep.v1.AlterQuotaResponse\x12Q\n\nListQuotas\x12 .streamkeep.v1.ListQuotasRequest\x1a!.streamkeep.v1.ListQuotasResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -52,21 +52,21 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_ALTERACLSRESPONSE']._serialized_start=733
   _globals['_ALTERACLSRESPONSE']._serialized_end=891
   _globals['_LISTACLSREQUEST']._serialized_start=893
-  _globals['_LISTACLSREQUEST']._serialized_end=951
-  _globals['_LISTACLSRESPONSE']._serialized_start=953
-  _globals['_LISTACLSRESPONSE']._serialized_end=1062
-  _globals['_CHECKACCESSREQUEST']._serialized_start=1064
-  _globals['_CHECKACCESSREQUEST']._serialized_end=1173
-  _globals['_CHECKACCESSRESPONSE']._serialized_start=1176
-  _globals['_CHECKACCESSRESPONSE']._serialized_end=1324
-  _globals['_ALTERQUOTAREQUEST']._serialized_start=1326
-  _globals['_ALTERQUOTAREQUEST']._serialized_end=1411
-  _globals['_ALTERQUOTARESPONSE']._serialized_start=1413
-  _globals['_ALTERQUOTARESPONSE']._serialized_end=1531
-  _globals['_LISTQUOTASREQUEST']._serialized_start=1533
-  _globals['_LISTQUOTASREQUEST']._serialized_end=1552
-  _globals['_LISTQUOTASRESPONSE']._serialized_start=1554
-  _globals['_LISTQUOTASRESPONSE']._serialized_end=1655
-  _globals['_ACCESSSERVICE']._serialized_start=1658
-  _globals['_ACCESSSERVICE']._serialized_end=2242
+  _globals['_LISTACLSREQUEST']._serialized_end=974
+  _globals['_LISTACLSRESPONSE']._serialized_start=976
+  _globals['_LISTACLSRESPONSE']._serialized_end=1085
+  _globals['_CHECKACCESSREQUEST']._serialized_start=1087
+  _globals['_CHECKACCESSREQUEST']._serialized_end=1196
+  _globals['_CHECKACCESSRESPONSE']._serialized_start=1199
+  _globals['_CHECKACCESSRESPONSE']._serialized_end=1347
+  _globals['_ALTERQUOTAREQUEST']._serialized_start=1349
+  _globals['_ALTERQUOTAREQUEST']._serialized_end=1434
+  _globals['_ALTERQUOTARESPONSE']._serialized_start=1436
+  _globals['_ALTERQUOTARESPONSE']._serialized_end=1554
+  _globals['_LISTQUOTASREQUEST']._serialized_start=1556
+  _globals['_LISTQUOTASREQUEST']._serialized_end=1575
+  _globals['_LISTQUOTASRESPONSE']._serialized_start=1577
+  _globals['_LISTQUOTASRESPONSE']._serialized_end=1678
+  _globals['_ACCESSSERVICE']._serialized_start=1681
+  _globals['_ACCESSSERVICE']._serialized_end=2265
 # @@protoc_insertion_point(module_scope)

@@ -274,6 +274,9 @@ class ListAclsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     AFTER_FIELD_NUMBER: _builtins.int
+    WITH_SUBJECTS_FIELD_NUMBER: _builtins.int
+    with_subjects: _builtins.bool
+    """Also list the rules on subjects. Clients from before the schema registry fail on that resource type."""
     @_builtins.property
     def after(self) -> _metadata_pb2.AclRecord:
         """The last ACL of the previous page; absent = the first page."""
@@ -282,10 +285,11 @@ class ListAclsRequest(_message.Message):
         self,
         *,
         after: _metadata_pb2.AclRecord | None = ...,
+        with_subjects: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["after", b"after"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["after", b"after", "with_subjects", b"with_subjects"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

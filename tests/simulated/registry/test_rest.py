@@ -5,10 +5,13 @@ import json
 
 import pytest
 
-from streamkeep import Admin, Producer
+from streamkeep import Acl, Admin, Producer
+from streamkeep.coordinators import Target
 from streamkeep.registry import application
 from streamkeep.registry.errors import StartError
 from streamkeep.registry.formats import MAX_REFERENCES, MAX_SCHEMA_BYTES
+from streamkeep_common import methods
+from streamkeep_proto.v1.authorization_pb2 import ListAclsRequest
 from tests.sim.recovery.restores import small_internal_topics
 from tests.sim.registry.process import RegistryProcess, avro
 from tests.sim.simulation import run_simulation
@@ -398,3 +401,42 @@ async def test_the_registry_stops_if_its_topic_is_deleted_and_refuses_one_that_e
         await Admin(client).create_topic("__schemas", partitions=1)
     with pytest.raises(StartError, match="cleanup_policy=compact"):
         await RegistryProcess(cluster, "another").start()
+
+
+@with_registry
+async def test_a_restarted_registry_does_not_issue_the_ids_of_a_deleted_topic_again(it, cluster):
+    await it.register("s", V1)
+    async with cluster.client() as client:
+        await Admin(client).delete_topic("__schemas")
+        with pytest.raises(StartError, match="would give its ids to other schemas"):
+            await RegistryProcess(cluster, "restarted").start()
+        await Admin(client).create_topic("__schemas", partitions=1, settings={"cleanup_policy": "compact"})
+    assert await (await RegistryProcess(cluster, "another").start()).get("/subjects") == []
+
+
+@with_registry
+async def test_a_reference_cannot_hide_another_version_of_the_same_name(it, cluster):
+    await it.ok("PUT", "/config/inner", {"compatibility": "NONE"})
+    await it.register("inner", INNER)
+    await it.register("inner", avro("Inner", {"name": "x", "type": "string"}))
+    await it.register("outer", OUTER, references=TO_INNER)
+    top, outer = (
+        avro("Top", {"name": "o", "type": "Outer"}),
+        {"name": "Outer", "subject": "outer", "version": 1},
+    )
+    await it.register("top", top, references=[outer, *TO_INNER])
+    newer = TO_INNER[0] | {"version": 2}
+    for path in ("/subjects/top/versions", "/compatibility/subjects/top/versions"):
+        for references in ([outer, newer], [newer, outer]):
+            answer = await it.call("POST", path, {"schema": top, "references": references})
+            assert answer.code == 42201 and "two different schemas" in answer.body["message"]
+
+
+@with_registry
+async def test_rules_on_subjects_are_listed_only_to_clients_that_know_them(it, cluster):
+    rules = [Acl("User:a", "read", kind, "t") for kind in ("subject", "topic")]
+    async with cluster.client() as client:
+        await Admin(client).add_acls(rules)
+        assert await Admin(client).list_acls() == rules
+        page = await Admin(client)._ask(Target.ANY, methods.LIST_ACLS, ListAclsRequest())
+        assert [each.resource_type for each in page.acls] == ["topic"]
