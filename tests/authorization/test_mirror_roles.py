@@ -6,7 +6,7 @@ from unittest.mock import patch
 
 import pytest
 
-from streamctl.commands.acl.roles import role_acls
+from streamctl.commands.acl.roles import concerns_registry, role_acls
 from streamkeep import Producer
 from streamkeep.admin.mirror_topics import create_mirror
 from streamkeep.errors import AuthorizationFailedError
@@ -16,6 +16,7 @@ from streamkeep.mirror.config import Endpoint, LinkConfig
 from streamkeep.mirror.link import Link
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.failover import failover
+from streamkeep.mirror.operations.steps import StoredPoints
 from streamkeep.mirror.operations.switchover import switchover
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.tasks import cancel_and_wait
@@ -115,3 +116,34 @@ async def test_appending_to_a_mirror_needs_write_and_alter_for_every_push(world)
         appender.append(frame(1, b"v"), 2)
         with pytest.raises(AuthorizationFailedError, match="write"):
             await appender.flush()
+
+
+@simulated()
+async def test_roles_from_before_the_schema_registry_still_allow_a_switchover(east):
+    identify = worlds._identify
+    west = West(east.simulation, prefix="west-", broker_settings=SETTINGS, coordinator_settings=SETTINGS)
+    with (
+        patch("tests.sim.network.connection.CallInfo", lambda peer: identify(peer.replace(":west-", ":"))),
+        few_offsets_partitions(),
+    ):
+        await west.start()
+        for topic in ("shop.orders", "__schemas"):
+            await east.admin.create_topic(topic, partitions=1)
+            await east.fill(topic, 3)
+        await east.admin.alter_group_offsets("billing", {("shop.orders", 0): 2})
+        for world in (east, west):
+            await grant(world, "mirror-source")
+            await grant(world, "mirror-destination")
+        await west.admin.remove_acls(filter(concerns_registry, await west.admin.list_acls()))
+        await west.sleep(0.1)
+
+        async def switch():
+            await offset_reaches(west, 2)
+            async with StoredPoints(west.client_of("link"), "link") as stored:
+                await stored.read()
+                assert not stored.state.status.errors
+                assert [each.topic for each in stored.state.status.topics] == ["shop.orders"]
+            report = await switchover(CONFIG, east.client_of("link"), west.client_of("link"))
+            assert report.topics == ["shop.orders"] and "does not copy __schemas" in str(report.warnings)
+
+        await copy_while(CONFIG, east, west, switch)

@@ -10,6 +10,7 @@ from streamkeep.mirror import planning
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.destination import Destination
 from streamkeep.mirror.source import Source
+from streamkeep_common.authorization.terms import SUBJECT
 from streamkeep_common.image.access import Acl, acl_from_record, acl_to_record
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.mirror_state_pb2 import CopiedAcls
@@ -88,11 +89,14 @@ class AclCopier:
         """Make the changes that `read` has found."""
         to_add, to_remove, read_ms = self._to_add, self._to_remove, self._read_ms
         self._to_add, self._to_remove, self._read_ms = [], [], 0
-        if to_add:
-            await self._admin.add_acls(to_add)
+        if others := [each for each in to_add if each.resource_type != SUBJECT]:
+            await self._admin.add_acls(others)
         if to_remove:
             await self._admin.remove_acls(to_remove)
         self._known = self._known._replace(added=self._known.added.difference(to_remove))
+        # A destination below their feature level refuses these, which must not hold up the other changes.
+        if on_subjects := [each for each in to_add if each.resource_type == SUBJECT]:
+            await self._admin.add_acls(on_subjects)
         self.copied_ms = max(self.copied_ms, read_ms)
 
     async def store(self) -> None:

@@ -29,7 +29,7 @@ from streamkeep.mirror.group_offsets import COPY_GROUPS, commit_groups
 from streamkeep.mirror.moved_groups import CopiedOffsets
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
-from streamkeep.mirror.source import Source, SourceTopic
+from streamkeep.mirror.source import Source, SourceCluster, SourceTopic
 from streamkeep.mirror.starts import first_cuts
 from streamkeep.mirror.state import ACLS, POINT, STATUS, USED, read_checkpoints, write_state
 from streamkeep.mirror.status import topic_status
@@ -37,7 +37,7 @@ from streamkeep.offsets import list_offsets
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import ClusterMismatchError, StreamkeepError
+from streamkeep_common.errors import AuthorizationFailedError, ClusterMismatchError, StreamkeepError
 from streamkeep_common.tasks import AutoResetEvent, run_together
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorCut
@@ -86,6 +86,7 @@ class Leader:
         self._source_points: dict[str, TopicPoint] = {}
         self._growing: set[str] = set()
         self._first_topics: set[str] | None = None
+        self._left_out: set[str] = set()
         self._acls: AclCopier | None = None
         self._errors: dict[str, str] = {}
         self._active_groups: list[str] = []
@@ -166,7 +167,7 @@ class Leader:
         planning.check_clusters(
             config, source.cluster_id, destination.cluster_id, destination.topics.values()
         )
-        plans = planning.plan_topics(config, source, destination.cluster_id, destination.topics)
+        plans = self._plan(source)
         if self._first_topics is None:
             has_mirrors = any(each.mirror.link == config.name for each in destination.topics.values())
             missed = {each.topic for each in destination.state.status.topics if each.state == State.MISSING}
@@ -181,13 +182,31 @@ class Leader:
                 has_changed |= await self._update(plan, source.cluster_id)
         if has_changed:
             await destination.refresh()
-            plans = planning.plan_topics(config, source, destination.cluster_id, destination.topics)
+            plans = self._plan(source)
         for name, plan in plans.items():
             before = (self._plans or {}).get(name)
             if before is None or before.state is not plan.state:
                 log = _logger.warning if plan.detail else _logger.info
                 log("topic %s: %s", name, f"{plan.state}: {plan.detail}" if plan.detail else plan.state)
         self._plans = plans
+
+    def _plan(self, source: SourceCluster) -> dict[str, TopicPlan]:
+        """Plan the link's topics, without the optional ones that it cannot copy."""
+        destination = self._destination
+        plans = planning.plan_topics(self._config, source, destination.cluster_id, destination.topics)
+        for name in filter(self._config.is_optional, list(plans)):
+            if plans[name].state is State.CONFLICT:
+                self._leave_out(name, plans.pop(name).detail)
+            elif plans[name].state is State.CREATING and name in self._left_out:
+                del plans[name]
+        return plans
+
+    def _leave_out(self, topic: str, why: str) -> None:
+        if topic not in self._left_out:
+            _logger.warning(
+                "topic %s is not copied until this is fixed and the link restarted: %s", topic, why
+            )
+        self._left_out.add(topic)
 
     async def _update(self, plan: TopicPlan, cluster_id: str) -> bool:
         """Create a mirror, or give it the partitions and settings of its source. Returns whether anything
@@ -197,7 +216,13 @@ class Leader:
         if source is not None and plan.state is State.CREATING:
             topic = planning.new_mirror(self._config.name, cluster_id, source)
             topic.mirror.cuts.extend(await self._first_cuts(source))
-            await create_mirror(self._client, topic)
+            try:
+                await create_mirror(self._client, topic)
+            except AuthorizationFailedError as error:
+                if not self._config.is_optional(source.name):
+                    raise
+                self._leave_out(source.name, error.message)
+                return True
             if source.unmapped_settings:
                 unmapped = ", ".join(source.unmapped_settings)
                 _logger.warning("these settings of topic %s are not copied: %s", source.name, unmapped)

@@ -1,9 +1,12 @@
 """The schema registry on mirrored clusters, and a few seeds of its world: make sim WORLD=registry."""
 
+from dataclasses import replace
+
 import pytest
 
 from streamkeep import Acl
 from streamkeep.mirror import planning
+from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.failback import failback
 from streamkeep.mirror.operations.switchover import switchover
 from tests.sim.regions import in_two_regions
@@ -67,3 +70,21 @@ async def test_a_cluster_that_takes_over_without_the_topic_does_not_count_from_o
     assert await (await RegistryProcess(regions.east.cluster, "east").start()).register("s", V1) == 1
     await regions.operate(fail_over, config)
     assert await (await RegistryProcess(regions.west.cluster, "west").start()).register("s", V2) >= 2**29
+
+
+@in_two_regions
+async def test_a_link_works_between_clusters_with_registries_of_their_own_and_copies_rules(regions):
+    east = await RegistryProcess(regions.east.cluster, "east").start()
+    await RegistryProcess(regions.west.cluster, "west").start()
+    await regions.east.admin.create_topic("shop.orders")
+    rules = [Acl("User:*", "read", kind, "shop.orders") for kind in ("subject", "topic")]
+    await regions.east.admin.add_acls(rules)
+    config = replace(regions.config("shop.*"), acls=True)
+    regions.start_link(config)
+    await regions.caught_up(replace(config, exclude_topics=("__schemas",)))
+    report = await regions.operate(drill, config, dry_run=True)
+    assert not report.findings and "does not copy __schemas" in str(report.warnings)
+    report = await regions.operate(switchover, config)
+    assert report.topics == ["shop.orders"] and "does not copy __schemas" in str(report.warnings)
+    assert await regions.west.admin.list_acls() == rules
+    assert await east.code("POST", "/subjects/s/versions", {"schema": V1}) == 200

@@ -112,6 +112,9 @@ async def _matching_topics(
     originals = await describe_topics(source, lambda each: config.selects_topic(each.name))
     mirrors = await topics_of_link(destination, config.name)
     names = originals.keys() | mirrors.keys() | config.named_topics
+    left_out = set(filter(config.is_optional, names.difference(mirrors, wanted)))
+    report.warnings += losses.optional_topic_warnings(left_out)
+    names -= left_out
     if unknown := set(wanted) - names:
         raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
     if not names:

@@ -145,6 +145,12 @@ def missing_topic_warnings(config: LinkConfig, found: Collection[str]) -> Iterat
         yield f"the link file names {listed(missing)}, which the source does not have or ACLs hide"
 
 
+def optional_topic_warnings(topics: Iterable[str]) -> Iterator[str]:
+    """Yield a warning for each optional topic that the link has not copied."""
+    for each in topics:
+        yield f"the link does not copy {each}, so the destination's registry may lack its records' schemas"
+
+
 def leftover_group_warnings(groups: Collection[str]) -> Iterator[str]:
     """Yield a warning about groups that have offsets in a topic only in the destination."""
     if groups:

@@ -76,6 +76,9 @@ async def switchover(
         report.topics = sorted({*report.topics, *(each.name for each in moving)})
         report.unchanged_topics = sorted(names.difference(report.topics))
         uncopied = plans.uncopied_topics(old, selected)
+        if moving and not topics:
+            report.warnings += losses.optional_topic_warnings(filter(config.is_optional, uncopied))
+        uncopied = [each for each in uncopied if not config.is_optional(each)]
         if uncopied and not topics and any(old[each.name].mirror.state == TOPIC_WRITABLE for each in moving):
             raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
         if moving and not topics:
