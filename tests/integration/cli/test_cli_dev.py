@@ -17,6 +17,7 @@ from streamkeep import blocking
 from streamkeep.errors import UnavailableError
 from streamkeep_common.image import FEATURE_LEVELS
 from streamkeep_common.seams.real.clock import RealClock
+from streamkeep_local.store import ClusterStore
 from tests.support.cli.program import TIMEOUT_S, Streamctl, is_running, kill, servers_under
 
 pytestmark = pytest.mark.process
@@ -173,9 +174,12 @@ def test_a_cluster_on_another_address_has_its_topics_and_a_registry_that_command
     (topics := bare.home / "topics.toml").write_text("[topics.orders]\npartitions = 2")
     options = ("--listen", "127.0.0.2", "--kafka-port", "0", "--registry-port", "0", "--topics", str(topics))
     started = bare.process(*START, *options, "--detach")
-    _, broker, registry = started.json
-    assert "Created topic 'orders'" in started.err and f"http://{registry['address']}." in started.err
-    assert bare("context", "show", "-o", "json").json["schema_registry"] == f"http://{registry['address']}"
+    _, broker = started.json
+    url, (*_, registry) = broker["schema_registry"], ClusterStore(Path(broker["data_dir"]).parent).read()
+    assert "Created topic 'orders'" in started.err and f"{url}." in started.err
+    assert (
+        bare("context", "show", "-o", "json").json["schema_registry"] == url == f"http://{registry.address}"
+    )
     metadata = AdminClient({"bootstrap.servers": broker["kafka_address"]}).list_topics(timeout=TIMEOUT_S)
     assert (metadata.brokers[1].host, len(metadata.topics["orders"].partitions)) == ("127.0.0.2", 2)
     refused = bare("topic", "list", "-b", broker["kafka_address"], "--timeout", "1", expect=4).err
@@ -185,8 +189,8 @@ def test_a_cluster_on_another_address_has_its_topics_and_a_registry_that_command
         blocking.Admin(broker["kafka_address"], request_timeout_ms=1_000) as admin,
     ):
         admin.list_topics()
-    bare("dev", "stop")
-    assert not is_running(registry["pid"])
+    assert [each["role"] for each in bare("dev", "stop", "-o", "json").json] == ["coordinator", "broker"]
+    assert not is_running(registry.pid)
 
 
 def test_a_topics_file_that_the_cluster_refuses_leaves_nothing_running(bare: Streamctl) -> None:

@@ -7,6 +7,7 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -28,12 +29,13 @@ from streamctl.errors import CommandError, ExitCode
 from streamctl.invocation import DEFAULT_BOOTSTRAP, Invocation, not_utf8, usage_errors
 from streamctl.reports.table import Table
 from streamctl.ui.output import emit, note
-from streamkeep_local.cluster_file import ProcessRecord, ProcessState
+from streamkeep_local.cluster_file import EXITED_STATES, ProcessRecord, ProcessState
 from streamkeep_local.ending import stop_processes
 from streamkeep_local.plan import (
     BROKER,
     COORDINATOR,
     MAX_OUTSIDE_BROKERS,
+    REGISTRY,
     ClusterPlan,
     Hosts,
     coordinator_count,
@@ -196,6 +198,9 @@ async def _start(
     is_new = not store.coordinators()
     with store.locked():
         records = store.read()
+        alive = [record for record in records if state_of(record) not in EXITED_STATES]
+        if [record.role for record in alive] == [REGISTRY]:  # It has outlived its cluster.
+            report_killed(await stop_processes(alive))
         reason = why_cannot_start(records, [state_of(record) for record in records], str(store.data_dir))
         if reason is not None:
             raise CommandError(reason)
@@ -323,14 +328,25 @@ def process_fields(record: ProcessRecord, state: ProcessState) -> dict[str, obje
 
 
 def emit_processes(invocation: Invocation, found: Sequence[tuple[ProcessRecord, ProcessState]]) -> None:
-    """Print the processes as a table or as a list of objects. The KAFKA column is left out if empty."""
+    """Print the processes as a table or as a list of objects. The KAFKA column is left out if empty.
+
+    The list has only coordinators and brokers, since scripts count and index it. If a cluster has a schema
+    registry, the list's objects give its URL.
+    """
     rows = [
         (r.role, r.id, r.pid or None, r.address, state.value, r.data_dir, r.kafka_address)
         for r, state in found
     ]
     columns = COLUMNS if any(record.kafka_address for record, _ in found) else COLUMNS[:-1]
     table = Table(columns, [row[: len(columns)] for row in rows], optional=["DATA"])
-    emit(invocation, [process_fields(*pair) for pair in found], table)
+    urls = {Path(r.data_dir): f"http://{r.address}" for r, _ in found if r.role == REGISTRY}
+    data = [
+        process_fields(r, state)
+        | ({"schema_registry": url} if (url := urls.get(Path(r.data_dir).parent)) else {})
+        for r, state in found
+        if r.role != REGISTRY
+    ]
+    emit(invocation, data, table)
 
 
 async def stop(invocation: Invocation, stores: Sequence[ClusterStore]) -> None:
