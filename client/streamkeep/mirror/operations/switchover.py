@@ -75,14 +75,12 @@ async def switchover(
         moving = plans.plan_switchover(old, selected)
         report.topics = sorted({*report.topics, *(each.name for each in moving)})
         report.unchanged_topics = sorted(names.difference(report.topics))
-        uncopied = plans.uncopied_topics(old, selected)
-        if moving and not topics:
-            report.warnings += losses.optional_topic_warnings(filter(config.is_optional, uncopied))
-        uncopied = [each for each in uncopied if not config.is_optional(each)]
+        uncopied = [each for each in plans.uncopied_topics(old, selected) if not config.is_optional(each)]
         if uncopied and not topics and any(old[each.name].mirror.state == TOPIC_WRITABLE for each in moving):
             raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
         if moving and not topics:
             report.warnings += losses.missing_topic_warnings(config, {*old, *names})
+            report.warnings += losses.optional_topic_warnings(filter(config.is_optional, old.keys() - names))
         if mirrors := [each for each in moving if each.mirror.state != TOPIC_WRITABLE]:
             move = _Move(config, source, destination, report, progress)
             await move.run([old[each.name] for each in mirrors], mirrors, dry_run=dry_run)
