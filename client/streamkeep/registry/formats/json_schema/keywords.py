@@ -6,10 +6,10 @@ from typing import Any
 
 from jsonschema import Draft4Validator, Draft6Validator, Draft7Validator, Draft202012Validator
 
-from streamkeep.registry.formats.json_schema.nodes import IN_PLACE, KINDS
+from streamkeep.registry.formats.json_schema.nodes import IN_PLACE, KINDS, PLAIN_INTEGER
 
 _VALUES = (
-    *("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"),
+    *("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf", PLAIN_INTEGER),
     *("minLength", "maxLength", "pattern", "format", "enum"),
     *("minItems", "maxItems", "uniqueItems", "minContains", "maxContains"),
     *("minProperties", "maxProperties", "required", "dependentRequired"),
@@ -38,6 +38,8 @@ def modernize(source: dict[str, Any], draft: Any) -> dict[str, Any]:
         return {"$ref": source["$ref"]}
     found = {key: value for key, value in source.items() if _COMPANIONS.get(key, key) in draft.VALIDATORS}
     if draft is Draft4Validator:
+        if kinds_of(found) & {"integer", "number"} == {"integer"}:
+            found[PLAIN_INTEGER] = True
         for flag, bound in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
             if found.pop(flag, False):
                 found[flag] = found.pop(bound)

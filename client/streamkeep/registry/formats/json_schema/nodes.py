@@ -11,6 +11,9 @@ from typing import Any
 KINDS = ("null", "boolean", "integer", "number", "string", "array", "object")
 """Every value is of exactly one kind: here, a number is one that is not an integer."""
 
+PLAIN_INTEGER = "plainInteger"
+"""A keyword of our own for the type integer of draft 4, which unlike later drafts excludes 1.0."""
+
 IN_PLACE = frozenset({"allOf", "anyOf", "oneOf", "not", "if", "then", "else", "dependentSchemas"})
 """The keywords whose schemas apply to the value itself, and not to a part of it."""
 

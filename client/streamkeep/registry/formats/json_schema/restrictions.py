@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from streamkeep.registry.formats.json_schema.nodes import ANYTHING, Node, are_same
+from streamkeep.registry.formats.json_schema.nodes import ANYTHING, PLAIN_INTEGER, Node, are_same
 from streamkeep.registry.formats.json_schema.writers import Writer, bounds_of, exact, is_nothing
 from streamkeep.registry.formats.json_text import excerpt
 from streamkeep.registry.formats.model import Problem
@@ -41,6 +41,8 @@ class Restrictions:
             if needed is not None and (given is None or given < needed):
                 keyword = side if side in self.reader.values else f"exclusive{side.title()}"
                 yield self._problem(keyword, f"the writer allows numbers beyond the reader's {side}")
+        if PLAIN_INTEGER in self.reader.values and not self.writer.values(PLAIN_INTEGER):
+            yield self._problem("type", "the writer allows integers such as 1.0, and draft 4 does not")
         if "multipleOf" in self.reader.values:
             steps = self.writer.values("multipleOf") + ([1] if "integer" in self.writer.kinds else [])
             if all(exact(step) % exact(self.reader.values["multipleOf"]) for step in steps):
