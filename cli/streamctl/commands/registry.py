@@ -46,8 +46,7 @@ def run(invocation: Invocation, /, **flags: Any) -> None:
 
     \b
     streamctl registry run
-    streamctl registry run --listen 0.0.0.0:8081 --login \\
-        --https-certificate-file registry.pem --https-key-file registry.key
+    streamctl registry run --listen 0.0.0.0:8081 --login --https-certificate-file a.pem --https-key-file a.key
     """
     from streamctl.connection import ask
     from streamkeep.registry import is_installed
