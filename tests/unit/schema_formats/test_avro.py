@@ -80,3 +80,16 @@ def test_an_imported_schema_with_an_invalid_default_can_be_corrected():
     imported, corrected = (avro(record(a={"type": "int", "default": each})) for each in (None, 0))
     assert not problems(corrected, imported)
     assert problems(imported, avro(record()))
+
+
+@pytest.mark.parametrize("rival", [record("other.Order", b="int"), record("shop.Sale", ["Order"], b="int")])
+def test_an_earlier_branch_that_matches_by_short_name_or_alias_must_read_the_value_too(rival):
+    order = record(a="int")
+    assert [each.path for each in problems(avro([rival, order]), avro(order))] == ["/b"]
+    assert not problems(avro([order, rival]), avro(order))
+
+
+def test_aliases_cannot_merge_two_fields():
+    merged = record() | {"fields": [{"name": "a", "type": "int", "aliases": ["b"]}]}
+    assert "would become one" in problems(avro(merged), avro(record(a="int", b="int")))[0].reason
+    assert not problems(avro(merged), avro(record(b="int")))

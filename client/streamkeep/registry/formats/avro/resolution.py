@@ -49,7 +49,9 @@ class _Resolution:
             advice = f"; add the alias {excerpt(writer.name)}" if reader.kind == writer.kind else ""
             self._refuse(path, f"the reader's type {reader} cannot read the writer's {writer}{advice}")
         elif chosen is not reader:
-            self._pending.append((chosen, writer, path))
+            # Java reads with the closest branch; the specification and fastavro, with the first that matches.
+            first = next(each for each in reader.members if _matches(each, writer))
+            self._pending.extend((each, writer, path) for each in (chosen, first))
         elif reader.kind == "record":
             self._fields(reader, writer, path)
         elif reader.kind == "enum":
@@ -65,6 +67,8 @@ class _Resolution:
             field_path = f"{path}/{field.name}"
             names = [name for name in (field.name, *field.aliases) if name in writer.fields]
             self._pending.extend((field.type, writer.fields[name].type, field_path) for name in names)
+            if len(taken := {name for name in names if name == field.name or name not in reader.fields}) > 1:
+                self._refuse(field_path, f"the writer's fields {excerpt(sorted(taken))} would become one")
             # If two fields claim one of the writer's, libraries disagree on which of them gets it.
             if any(name == field.name or claims[name] == 1 for name in names) or field.has_valid_default:
                 continue
@@ -120,3 +124,12 @@ def _choose(branches: list[Type], writer: Type) -> Type | None:
         or [each for each in branches if each.kind in _PROMOTIONS.get(writer.kind, ())]
     )
     return candidates[0] if candidates else None
+
+
+def _matches(branch: Type, writer: Type) -> bool:
+    if branch.kind != writer.kind:
+        return branch.kind in _PROMOTIONS.get(writer.kind, ())
+    if not branch.name:
+        return True
+    short_names = (branch.name.rpartition(".")[2], *(branch.attributes.get("aliases") or ()))
+    return writer.name in branch.aliases or writer.name.rpartition(".")[2] in short_names

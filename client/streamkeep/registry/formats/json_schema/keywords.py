@@ -29,6 +29,7 @@ _COMPANIONS = {
     "exclusiveMinimum": "minimum",
     "exclusiveMaximum": "maximum",
 }
+_CONTAINS_LIMITS = ("minContains", "maxContains")
 _OLD_DRAFTS = (Draft4Validator, Draft6Validator, Draft7Validator)
 
 
@@ -57,6 +58,14 @@ def modernize(source: dict[str, Any], draft: Any) -> dict[str, Any]:
         found["enum"] = [found["const"]]
     _simplify_unevaluated(found)
     return found
+
+
+def differs_in_2020(source: Any) -> bool:
+    """Whether one schema object has keywords that only one of draft 7 and 2020-12 applies."""
+    if not isinstance(source, dict):
+        return False
+    old, new = (source.keys() & each.VALIDATORS.keys() for each in (Draft7Validator, Draft202012Validator))
+    return old != new or ("$ref" in new and len(new) > 1) or not source.keys().isdisjoint(_CONTAINS_LIMITS)
 
 
 def _simplify_unevaluated(found: dict[str, Any]) -> None:

@@ -29,13 +29,17 @@ _BROKEN_PATTERN = re.compile(
 
 class Loaded(NamedTuple):
     root: Node
+    nodes: list[Node]
+    """The root, and all that it can reach."""
+    is_ambiguous: bool
+    """Whether the schema names no draft, and may have another meaning in 2020-12 than in draft 7."""
     dynamic_reference: str | None
     """The path of a `$dynamicRef` or `$recursiveRef`, whose target depends on how it is reached."""
 
 
-def load_schema(schema: Schema) -> Loaded:
-    """Raises `InvalidSchemaError`."""
-    return _Loader().load(schema)
+def load_schema(schema: Schema, default: Any = Draft7Validator) -> Loaded:
+    """`default` is the draft of a schema that names none. Raises `InvalidSchemaError`."""
+    return _Loader().load(schema, default)
 
 
 class _Loader:
@@ -47,9 +51,9 @@ class _Loader:
         self._references: dict[Node, tuple[Any, Any, Any]] = {}
         self._dynamic: dict[Node, str] = {}
 
-    def load(self, schema: Schema) -> Loaded:
+    def load(self, schema: Schema, default: Any) -> Loaded:
         source = json_text.load(schema.text)
-        draft = self._index(source, "#", Draft7Validator)
+        draft = self._index(source, "#", default)
         self._validate(source, "#", draft)
         root = _resource(source, draft)
         registry: Any = METASCHEMAS
@@ -62,7 +66,10 @@ class _Loader:
         node = self._build(source, "#", draft, registry.resolver_with_root(root))
         reachable = self._link(node)
         _refuse_endless_loops(reachable)
-        return Loaded(node, next((self._dynamic[each] for each in reachable if each in self._dynamic), None))
+        is_ambiguous = isinstance(source, dict) and _draft_of(source, "#", None) is None
+        is_ambiguous = is_ambiguous and any(keywords.differs_in_2020(each.source) for each in reachable)
+        dynamic = next((self._dynamic[each] for each in reachable if each in self._dynamic), None)
+        return Loaded(node, reachable, is_ambiguous, dynamic)
 
     def _index(self, value: Any, path: str, draft: Any) -> Any:
         """Note the path and the draft of every object in `value`, and return the draft of `value` itself."""
