@@ -62,6 +62,18 @@ def _changes_a_protobuf_field(e: Exchange) -> bool:
     return any(each != fields[0] for each in fields)
 
 
+def _revives_an_id(e: Exchange) -> bool:
+    """Whether Apicurio answers with the id that the schema had before a permanent deletion."""
+    if not (_is(e, "register") and e.ours.status == e.theirs.status == 200):
+        return False
+    registered = [each for each in e.earlier if _is(each, "register")]
+    return (
+        any("permanent=true" in each.request.path for each in e.earlier)
+        and any((each.request.body, each.theirs) == (e.request.body, e.theirs) for each in registered)
+        and all(each.ours != e.ours for each in registered)
+    )
+
+
 def _without_type(body: dict[str, Any]) -> dict[str, Any]:
     return {key: each for key, each in body.items() if key != "schemaType"}
 
@@ -128,6 +140,7 @@ DIFFERENCES: dict[str, Callable[[Exchange], bool]] = {
         and _after_deletion(e)
         and set(e.ours.body) < set(e.theirs.body)
     ),
+    "A permanently deleted schema gets a new id; Apicurio gives it the old one": _revives_an_id,
     # Where the rules of compatibility differ. docs/reference/schema-compatibility.md has ours.
     "Avro: Apicurio allows a decimal another scale or less precision": lambda e: (
         _pair(e, "AVRO", INCOMPATIBLE, COMPATIBLE)
