@@ -118,8 +118,13 @@ async def test_appending_to_a_mirror_needs_write_and_alter_for_every_push(world)
             await appender.flush()
 
 
-@simulated()
-async def test_roles_from_before_the_schema_registry_still_allow_a_switchover(east):
+@pytest.mark.parametrize(("side", "left"), [("west", None), ("west", "create"), ("east", "describe")])
+def test_roles_from_before_the_schema_registry_still_allow_a_switchover(side, left):
+    simulated()(lambda east: switch_without_the_registry(east, side, left))()
+
+
+async def switch_without_the_registry(east, side, left):
+    """On one `side`, the link may do nothing to `__schemas` but the operation `left`."""
     identify = worlds._identify
     west = West(east.simulation, prefix="west-", broker_settings=SETTINGS, coordinator_settings=SETTINGS)
     with (
@@ -134,8 +139,11 @@ async def test_roles_from_before_the_schema_registry_still_allow_a_switchover(ea
         for world in (east, west):
             await grant(world, "mirror-source")
             await grant(world, "mirror-destination")
-        await west.admin.remove_acls(filter(concerns_registry, await west.admin.list_acls()))
-        await west.sleep(0.1)
+        old = west if side == "west" else east
+        await old.admin.remove_acls(filter(concerns_registry, await old.admin.list_acls()))
+        if left:
+            await old.allow("link", f"{left} topic __schemas")
+        await old.sleep(0.1)
 
         async def switch():
             await offset_reaches(west, 2)

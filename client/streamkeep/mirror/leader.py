@@ -26,10 +26,11 @@ from streamkeep.mirror.checkpoints import MAX_ERROR_BYTES
 from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.destination import Destination
 from streamkeep.mirror.group_offsets import COPY_GROUPS, commit_groups
+from streamkeep.mirror.matching import source_frame
 from streamkeep.mirror.moved_groups import CopiedOffsets
 from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
-from streamkeep.mirror.source import Source, SourceCluster, SourceTopic
+from streamkeep.mirror.source import Source, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.mirror.starts import first_cuts
 from streamkeep.mirror.state import ACLS, POINT, STATUS, USED, read_checkpoints, write_state
 from streamkeep.mirror.status import topic_status
@@ -37,7 +38,12 @@ from streamkeep.offsets import list_offsets
 from streamkeep.producer.producer import Producer
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
-from streamkeep_common.errors import AuthorizationFailedError, ClusterMismatchError, StreamkeepError
+from streamkeep_common.errors import (
+    AuthorizationFailedError,
+    ClusterMismatchError,
+    StreamkeepError,
+    TopicExistsError,
+)
 from streamkeep_common.tasks import AutoResetEvent, run_together
 from streamkeep_proto.v1.coordinator_pb2 import MirrorChange, TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_MIRROR, MirrorCut
@@ -197,7 +203,9 @@ class Leader:
         for name in filter(self._config.is_optional, list(plans)):
             if plans[name].state is State.CONFLICT:
                 self._leave_out(name, plans.pop(name).detail)
-            elif plans[name].state is State.CREATING and name in self._left_out:
+            elif plans[name].state is State.MISSING or (
+                plans[name].state is State.CREATING and name in self._left_out
+            ):
                 del plans[name]
         return plans
 
@@ -215,10 +223,11 @@ class Leader:
         source, mirror = plan.source, plan.mirror
         if source is not None and plan.state is State.CREATING:
             topic = planning.new_mirror(self._config.name, cluster_id, source)
-            topic.mirror.cuts.extend(await self._first_cuts(source))
             try:
+                await self._check_readable(source, cluster_id)
+                topic.mirror.cuts.extend(await self._first_cuts(source))
                 await create_mirror(self._client, topic)
-            except AuthorizationFailedError as error:
+            except (AuthorizationFailedError, TopicExistsError) as error:
                 if not self._config.is_optional(source.name):
                     raise
                 self._leave_out(source.name, error.message)
@@ -243,6 +252,14 @@ class Leader:
         if changed or unset:
             await alter_mirror_settings(self._client, mirror.name, mirror.mirror.version, changed, unset)
         return has_grown or bool(changed or unset)
+
+    async def _check_readable(self, topic: SourceTopic, cluster_id: str) -> None:
+        """Raise AuthorizationFailedError for an optional topic that the link may only describe, since its
+        mirror would hold up every restore point. For Kafka, the topic's `problem` tells that.
+        """
+        if self._config.is_optional(topic.name) and not self._config.source.is_kafka:
+            partition = SourcePartition(TopicPartition(topic.name, 0), topic.topic_id, cluster_id)
+            await source_frame(self._source, partition, await self._source.log_start(partition))
 
     async def _first_cuts(self, topic: SourceTopic) -> list[MirrorCut]:
         """Return the cuts that make a new mirror begin at the link's `start`."""

@@ -15,7 +15,11 @@ from streamkeep.mirror.matching import Matcher
 from streamkeep.mirror.operations import comparison, plans
 from streamkeep.mirror.operations.drill import DrillReport
 from streamkeep.mirror.operations.failover import Promotion
-from streamkeep.mirror.operations.losses import left_out_warnings, missing_topic_warnings
+from streamkeep.mirror.operations.losses import (
+    left_out_warnings,
+    missing_topic_warnings,
+    optional_topic_warnings,
+)
 from streamkeep.mirror.operations.plans import MirrorOperationError, Report, listed
 from streamkeep.mirror.operations.readiness import check_inactive, check_not_paused, leftover_group_warnings
 from streamkeep.mirror.operations.retention import is_compacted, retention_losses
@@ -124,7 +128,9 @@ async def _plan(
     report.warnings += await _late_writes(source, [each for each in selected if each not in mirrors])
     if mirrors and not topics:
         described = (await source.describe()).topics
-        if uncopied := described.keys() - {each.name for each in selected}:
+        others = described.keys() - {each.name for each in selected}
+        report.warnings += optional_topic_warnings(filter(config.is_optional, others))
+        if uncopied := [each for each in others if not config.is_optional(each)]:
             _check_readable([described[each] for each in uncopied])
             raise MirrorOperationError(f"mirroring has not copied {listed(uncopied)}", advice=LINK_ADVICE)
         report.warnings += missing_topic_warnings(config, described)
@@ -327,6 +333,9 @@ async def _matching_topics(
     """Add the topics that are not mirrored properly to `report`, and return the others with their mirrors."""
     originals, mirrors = (await source.describe()).topics, await topics_of_link(destination, config.name)
     names = originals.keys() | mirrors.keys() | config.named_topics
+    left_out = set(filter(config.is_optional, names.difference(mirrors, wanted)))
+    report.warnings += optional_topic_warnings(left_out)
+    names -= left_out
     if unknown := set(wanted) - names:
         raise MirrorOperationError(f"link {config.name} does not mirror {listed(unknown)}")
     if not names:
