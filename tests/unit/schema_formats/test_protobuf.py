@@ -128,3 +128,12 @@ def test_an_option_that_no_import_defines_is_refused_rather_than_dropped():
     file.options.MergeFromString(b"\xc0\xb8\x02\x01")
     with pytest.raises(InvalidSchemaError, match="no import defines the option 5000"):
         parse(Schema("PROTOBUF", b64encode(file.SerializeToString()).decode()))
+
+
+def test_a_file_that_only_imports_publicly_is_compared_by_what_it_imports():
+    def wrapping(fields):
+        imported = f'syntax = "proto3"; message M {{ {fields} }}'
+        return Schema("PROTOBUF", 'syntax = "proto3"; import public "m";', (("m", imported),))
+
+    assert [each.path for each in problems(wrapping("string a = 1;"), wrapping("int32 a = 1;"))] == ["/M/1"]
+    assert not problems(wrapping("int32 a = 1; bool b = 2;"), wrapping("int32 a = 1;"))

@@ -40,7 +40,7 @@ class _Comparer:
     def run(self, reader: Any, writer: Any) -> Comparison:
         if reader.package != writer.package:
             self._refuse("/", f"the reader's package is {reader.package!r}, the writer's {writer.package!r}")
-        self._declarations(reader.message_types_by_name, writer.message_types_by_name)
+        self._declarations(_messages_of(reader), _messages_of(writer))
         seen: set[tuple[str, str]] = set()
         while self._pending:
             read, written = self._pending.popleft()
@@ -123,6 +123,17 @@ class _Comparer:
 
     def _refuse(self, path: str, reason: str) -> None:
         self._found.problems.append(Problem(path, reason))
+
+
+def _messages_of(file: Any) -> dict[str, Any]:
+    """A file without messages of its own stands for those that it imports publicly."""
+    found: dict[str, Any] = {}
+    files = [file]
+    for each in files:
+        found = dict(each.message_types_by_name) | found
+        if not each.message_types_by_name:
+            files += [imported for imported in each.public_dependencies if imported not in files]
+    return found
 
 
 def _fields_of(message: Any) -> dict[int, Any]:
