@@ -6,7 +6,7 @@ from streamkeep.blocking import Client
 from streamkeep.testing import Cluster
 from tests.support.schema_registry import MockRegistry
 from tests.support.typed_tables.properties import QUERY_ROUTES, World, check_queries, check_routes
-from tests.support.typed_tables.routes_in import ROUTES_IN
+from tests.support.typed_tables.routes_in import REGISTRY_ROUTES, ROUTES_IN
 
 ROUTES = [name for name in ROUTES_IN if name != "PostgreSQL"]
 
@@ -22,6 +22,8 @@ def test_values_come_back_equal_or_are_refused_by_name(world, route):
     for seed in range(3):
         check_routes(world, seed, route)
     assert world.outcomes[route, "table", "equal"] and world.outcomes[route, "SQL", "equal"]
+    if route in REGISTRY_ROUTES:
+        assert world.outcomes[route, "Parquet sink", "equal"] and world.outcomes[route, "SQL sink", "equal"]
 
 
 @pytest.mark.parametrize("route", [*ROUTES, *QUERY_ROUTES])

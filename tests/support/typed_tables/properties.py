@@ -28,6 +28,7 @@ from streamkeep.connect import Context, Partition, Range, Record, Rejected
 from streamkeep.connect.connectors.files.sink import FilesSink
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.writer import Writer
+from streamkeep.connect.schemas import schema_decoder
 from streamkeep.serializers.registry import JsonView, RegistrySerializer
 from streamkeep.tables import ColumnError, TopicTable
 from tests.support.typed_tables.routes_in import REGISTRY_ROUTES, ROUTES_IN, json_records, json_value, produce
@@ -44,6 +45,7 @@ class World:
     folder: Path
     postgres: object = None
     topic: str = ""
+    has_schemas: bool = False
     outcomes: Counter = field(default_factory=Counter)
 
     def new_folder(self):
@@ -104,9 +106,17 @@ def _read_sql(world, sent):
         return _columns(session._relation(f'from "{world.topic}"').to_arrow_table(), sent)
 
 
-def _records(world):
+def _sink_settings(world):
+    return {"schema_registry": world.registry.url} if world.has_schemas else {"types": "full"}
+
+
+def _records(world, settings):
+    """Return the topic's records as a task hands them to a sink with these settings."""
     stored = world.cluster.records(world.topic)
     records = [Record(it.topic, it.value, it.key, it.timestamp_ms, it.headers, 0, it.offset) for it in stored]
+    if decoder := schema_decoder(settings, Context(name="c", id="0" * 16, client=None)):
+        asyncio.run(decoder.fetch_schemas(records))
+        records = list(map(decoder, records))
     return Range(Partition(world.topic, 0, "1"), 0, stored[-1].offset + 1), records
 
 
@@ -114,8 +124,8 @@ def _read_parquet_sink(world, sent):
     async def write():
         await sink.store(span, await sink.encode(span, records))
 
-    span, records = _records(world)
-    sink = FilesSink(path=str(folder := world.new_folder()), format="parquet", types="full")
+    sink = FilesSink(path=str(folder := world.new_folder()), format="parquet", **_sink_settings(world))
+    span, records = _records(world, sink)
     sink.context = Context(name="c", id="0" * 16, client=None)
     asyncio.run(write())
     (file,) = folder.rglob("*.parquet")
@@ -131,9 +141,9 @@ def _types(sent):
 
 
 def _read_sql_sink(world, sent):
-    span, records = _records(world)
     url = world.postgres.url if world.postgres else f"sqlite:///{(file := world.new_folder() / 'out.db')}"
-    settings = Settings(url, table="sunk", key=["id"], auto_create=True, types="full")
+    settings = Settings(url, table="sunk", key=["id"], auto_create=True, **_sink_settings(world))
+    span, records = _records(world, settings)
     with closing(Writer(settings, Context(name=world.topic, id=world.topic, client=None))) as writer:
         if world.postgres:
             world.postgres.sql("drop table if exists sunk")
@@ -165,8 +175,9 @@ def _names(column, message):
 
 def check_routes(world, seed, route):
     """A random table that is sent by `route` is read back equal by every route, or refused or warned of by
-    the name of a column. The sinks take only JSON, so they must refuse the registry's formats.
+    the name of a column.
     """
+    world.has_schemas = route in REGISTRY_ROUTES
     with world.example(f"seed {seed}, in by {route}") as warnings:
         sent = ROUTES_IN[route](world, random.Random(seed))
         expected = _columns(sent, sent)
@@ -174,8 +185,7 @@ def check_routes(world, seed, route):
             try:
                 found = read(world, sent)
             except (ColumnError, Rejected) as error:
-                is_format = route in REGISTRY_ROUTES and "sink" in name and "not a JSON object" in str(error)
-                assert is_format or _names("[abc]", error), f"{name}: {error}"
+                assert _names("[abc]", error), f"{name}: {error}"
                 world.outcomes[route, name, "refused"] += 1
                 continue
             changed = [column for column in expected if found[column] != expected[column]]

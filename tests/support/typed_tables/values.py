@@ -197,7 +197,7 @@ def from_database(value, kind, *, is_nested=False):
         return _comparable(float(number), kind)
     if pa.types.is_integer(kind) or pa.types.is_decimal(kind):
         return Fraction(Decimal(str(value)))
-    if "binary" in str(kind):
+    if "binary" in str(kind) and not isinstance(value, bytes):
         is_hex = value.startswith("\\x") and not is_nested
         return bytes.fromhex(value[2:]) if is_hex else base64.b64decode(value)
     return bool(value) if kind == pa.bool_() else value
