@@ -7,6 +7,7 @@ import math
 import re
 import struct
 from array import array
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -36,6 +37,7 @@ _TIMES = {
     "long-local-timestamp-nanos": ("local_timestamp", 1),
 }
 """The kind and the unit, in nanoseconds, of the logical types whose values Python's types may not hold."""
+_NESTING = frozenset({"type", "items", "values", "fields"})
 _OWN = "-streamkeep"
 """The suffix of the logical types that this module reads itself. fastavro's table of readers is global, and
 other users of fastavro must not be affected.
@@ -85,7 +87,10 @@ class AvroFormat:
         self._resolution: tuple[Any, Any] | None = None
         """The parsed (writer, reader) schemas for Avro schema resolution, or None if they are the same."""
         if reader is not None and reader.schema != self.schema:
-            self._resolution = _parse_wrapped(tolerant), _parse_wrapped(reader._inlined)
+            shared = sorted(named.keys() & _namesakes(reader._inlined))
+            names = {name: f"{name}__{number}" for number, name in enumerate(shared)}
+            written, read = (_renamed(each, names) for each in (tolerant, reader._inlined))
+            self._resolution = _parse_wrapped(written), _parse_wrapped(read)
         self._is_raw = self.schema in ("bytes", {"type": "bytes"})
         """Whether the schema is plain `bytes`. Such a value is written without a length, as Confluent's
         serializers do.
@@ -130,8 +135,33 @@ def _with_own_times(schema: Any) -> Any:
         return schema
     if f"{schema.get('type')}-{schema.get('logicalType')}" in _READERS:
         return schema | {"logicalType": schema["logicalType"] + _OWN}
-    nested = schema.keys() & {"type", "items", "values", "fields"}
-    return schema | {key: _with_own_times(schema[key]) for key in nested}
+    return schema | {key: _with_own_times(schema[key]) for key in schema.keys() & _NESTING}
+
+
+def _namesakes(schema: Any) -> set[str]:
+    """Return the full names of the types that share their short name with another branch of a union.
+
+    fastavro would read them all as the first of those branches, so they are renamed for it.
+    """
+    if isinstance(schema, dict):
+        return set().union(*(_namesakes(schema[key]) for key in schema.keys() & _NESTING))
+    if not isinstance(schema, list):
+        return set()
+    names = [each if isinstance(each, str) else each.get("name", "") for each in schema]
+    counts = Counter(name.rpartition(".")[2] for name in names)
+    return {name for name in names if counts[name.rpartition(".")[2]] > 1}.union(*map(_namesakes, schema))
+
+
+def _renamed(schema: Any, names: Mapping[str, str]) -> Any:
+    """Return a copy of a self-contained schema in which some types have other full names."""
+    if isinstance(schema, list):
+        return [_renamed(each, names) for each in schema]
+    if isinstance(schema, str):
+        return names.get(schema, schema)
+    result = schema | {key: _renamed(schema[key], names) for key in schema.keys() & _NESTING}
+    if schema["type"] in ("record", "error", "enum", "fixed"):
+        result["name"] = names.get(schema["name"], schema["name"])
+    return result
 
 
 def _check_unchanged(given: Any, stored: Any, path: str) -> None:

@@ -52,6 +52,8 @@ class _Resolution:
             # Java reads with the closest branch; the specification and fastavro, with the first that matches.
             first = next(each for each in reader.members if _matches(each, writer))
             self._pending.extend((each, writer, path) for each in (chosen, first))
+            if first is not chosen and first.name:
+                self._warn(path, f"fastavro reads the writer's {writer} as the earlier branch {first}")
         elif reader.kind == "record":
             self._fields(reader, writer, path)
         elif reader.kind == "enum":
