@@ -6,7 +6,8 @@ them. It would ignore a new setting of the definition, and then reject every rec
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import logging
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,8 @@ from streamkeep.datatypes.declarations import ANY, TYPES_HEADER, ColumnType, typ
 
 if TYPE_CHECKING:
     from streamkeep.serializers.registry.json_reader import JsonReader
+
+log = logging.getLogger(__name__)
 
 TIMEOUT_MS = 3_000
 """How long a request is retried. The task's own retries then take over, and show in its status."""
@@ -55,6 +58,8 @@ class SchemaDecoder:
         self._decodes_keys = decodes_keys
         self._headers: dict[int, tuple[ColumnType, tuple[str, bytes]]] = {}
         """The header of each type, by the type's identity, because hashing a nested type is slow."""
+        self._strings: dict[str, str] = {}
+        """Whether each string field was last declared as "text" or as "binary", by its path."""
 
     async def check(self) -> None:
         await self._reader.check_access()
@@ -82,7 +87,18 @@ class SchemaDecoder:
     def _header(self, column_type: ColumnType) -> tuple[str, bytes]:
         if id(column_type) not in self._headers:
             self._headers[id(column_type)] = column_type, types_header(_declarable(column_type).members)
+            self._warn_of_base64(column_type)
         return self._headers[id(column_type)][1]
+
+    def _warn_of_base64(self, column_type: ColumnType) -> None:
+        for path, kind in _string_fields(column_type, ""):
+            if self._strings.get(path, kind) != kind:
+                log.warning(
+                    "the field %r is a string in one schema and bytes in another; "
+                    "where both share a text column, the bytes are written in base64",
+                    path,
+                )
+            self._strings[path] = kind
 
 
 def schema_decoder(sink: object, context: Context) -> SchemaDecoder | None:
@@ -118,6 +134,16 @@ def registry_hint(value: bytes | None) -> str:
     """Return advice to append to the error about a value that is not JSON, if it seems to have a schema."""
     has_id = value is not None and len(value) >= 5 and value.startswith(b"\0\0") and any(value[:5])
     return "; it starts with a schema id, so set schema_registry" if has_id else ""
+
+
+def _string_fields(column_type: ColumnType, path: str) -> Iterator[tuple[str, str]]:
+    """Yield the path and the kind of each text or binary part. Items have the path of their list or map."""
+    if column_type.kind in ("text", "binary"):
+        yield path, column_type.kind
+    elif column_type.kind in ("list", "map"):
+        yield from _string_fields(column_type.children[-1], path)
+    for name, member in column_type.members.items():
+        yield from _string_fields(member, f"{path}.{name}" if path else name)
 
 
 def _declarable(column_type: ColumnType) -> ColumnType:

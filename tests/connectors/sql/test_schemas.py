@@ -1,7 +1,8 @@
-"""A new PostgreSQL table gets the types of the records' registered schema."""
+"""A table's columns follow the types of the records' registered schema."""
 
 import pytest
 
+from streamkeep.connect import Refused
 from tests.support import sales
 from tests.support.schema_registry import MockRegistry
 
@@ -19,3 +20,26 @@ async def test_a_created_table_has_the_types_of_the_schema(delivery, target, kin
     assert target.sql("select price::text, at = '2024-03-25T08:00Z', raw from items") == [
         (sales.PRICE, True, b"\0\xff")
     ]
+
+
+def _item(registry, number, kind):
+    schema = {"type": "record", "name": "Item", "fields": [{"name": "raw", "type": kind}]}
+    return sales.key(registry, number), sales.encoded(registry, schema, '{"raw":"abcd"}')
+
+
+@pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
+async def test_a_string_is_not_decoded_as_base64_for_a_binary_column(delivery, target):
+    with MockRegistry() as registry:
+        delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
+        await delivery.run(_item(registry, 1, "bytes"))
+        with pytest.raises(Refused, match="column 'raw' is binary"):
+            await delivery.run(_item(registry, 2, "string"))
+    assert target.sql("select id from items") == [(1,)]
+
+
+@pytest.mark.parametrize("target", ["sqlite"], indirect=True)
+async def test_bytes_beside_strings_are_warned_of(delivery, target, caplog):
+    with MockRegistry() as registry:
+        delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
+        await delivery.run(_item(registry, 1, "string"), _item(registry, 2, "bytes"))
+    assert "'raw' is a string in one schema and bytes in another" in caplog.text

@@ -172,6 +172,7 @@ class PostgresDialect(Dialect):
                 generated,
                 _KINDS.get(outputs[0], "scalar"),
                 postgresql_rounding(outputs[-1], modifier),
+                is_binary=outputs[0] == "byteaout",
             )
             for column, outputs, delimiters, required, generated, modifier in found
         }

@@ -13,6 +13,7 @@ from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import JsonKey
 from streamkeep.connect.schemas import registry_hint
+from streamkeep.datatypes.declarations import TEXT, published_types
 from streamkeep.datatypes.times import TimeError
 
 Fields: TypeAlias = dict[str, bytes]
@@ -34,6 +35,8 @@ class Column(NamedTuple):
     """The category of the column's type, which decides how a record key is parsed. `json` includes arrays."""
     rounds: Callable[[bytes], bool] | None = None
     """Returns whether the database rounds a value, for a column that may do so without an error."""
+    is_binary: bool = False
+    """Whether the column reads a string as base64."""
 
 
 @dataclass(frozen=True)
@@ -127,6 +130,22 @@ def plan_runs(table: Table, entries: Iterable[Entry], settings: Settings) -> lis
             runs.append(Run(*shape, [], other_key))
         runs[-1].rows.append(tuple(row.values()))
     return runs
+
+
+def reject_declared_text(table: Table, entries: Iterable[Entry], records: Sequence[Record]) -> None:
+    """Reject a schema's string for a binary column, which would decode it if it happened to be base64."""
+    if not any(column.is_binary for column in table.columns.values()):
+        return
+    for position, _, fields in entries:
+        published = published_types(records[position].headers)
+        for field, declared in published.members.items() if published and fields else ():
+            name = table.column_of(field) if declared == TEXT else None
+            if name and table.columns[name].is_binary and (fields or {}).get(field, NULL) != NULL:
+                raise Rejected(
+                    f"the record does not fit the table {table.name}: column {name!r} is binary, and the "
+                    "record's schema has a string; change the type of the column or of the field",
+                    position,
+                )
 
 
 def _members(key: bytes, columns: Sequence[str]) -> Fields | None:

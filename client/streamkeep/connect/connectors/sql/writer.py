@@ -29,6 +29,7 @@ from streamkeep.connect.connectors.sql.rows import (
     key_fields,
     parse,
     plan_runs,
+    reject_declared_text,
 )
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
@@ -212,6 +213,8 @@ class Writer:
         _require(dialect.missing_setup(table))
         if table.key and any(entry.fields is None for entry in entries):
             _require(dialect.missing_for_deletes(table))
+        if self._settings.schema_registry:
+            reject_declared_text(table, entries, records)
         runs = plan_runs(table, entries, self._settings)
         self._warn_of_rounding(table, entries)
         return table, runs
