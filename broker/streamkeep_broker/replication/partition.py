@@ -476,6 +476,11 @@ class Partition:
         """Raise OffsetOutOfRangeError if a consumer's offset is outside the log or was truncated."""
         check_position(self.log, offset, last_read_epoch, leader_epoch=self.leader_epoch)
 
+    @property
+    def is_watermark_stale(self) -> bool:
+        """Whether this replica is a new leader whose high watermark may be lower than its predecessor's."""
+        return self.leadership is not None and self.log.high_watermark < self.leadership.epoch_start_offset
+
     def check_watermark_known(self) -> None:
         """Raise OffsetNotAvailableError until the high watermark has reached this epoch's start (KIP-207)."""
         if self.leadership is not None:

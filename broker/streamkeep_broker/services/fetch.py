@@ -387,6 +387,7 @@ def _header(
         last_stable_offset=partition.last_stable_offset,
         leader_epoch=partition.leader_epoch,
         next_offset=next_offset,
+        is_watermark_stale=partition.is_watermark_stale,
     )
     if subscription.source.is_committed:
         for producer_id, first_offset, marker_offset in aborted:

@@ -230,7 +230,7 @@ def findings(view: QueueView) -> Iterator[str]:
     if info.superseded:
         yield f"compaction removed {counted(info.superseded, 'record')} that the queue had not finished"
     if info.is_incomplete:
-        yield "the counts may be too low, because the queue has not heard from every partition's leader yet"
+        yield "the counts may be too low, because the queue does not know the end of every partition yet"
 
 
 def _obstacles(view: QueueView) -> Iterator[str]:

@@ -625,7 +625,7 @@ class QueueInfo(_message.Message):
     undecided: _builtins.int
     """The part of the backlog that cannot be read until an open transaction ends."""
     is_incomplete: _builtins.bool
-    """The host has not heard from some partition's leader yet, so `backlog` and `dead` may be too low."""
+    """The host has not heard some partition's current end from its leader, so `backlog` and `dead` may be too low."""
     @_builtins.property
     def definition(self) -> Global___QueueDefinition:
         """As it was created."""

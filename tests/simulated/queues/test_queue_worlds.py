@@ -8,7 +8,8 @@ import pytest
 from tests.sim.queues.story import run_programs_seed, run_seed
 
 
-@pytest.mark.parametrize("seed", range(3))
+# In seed 116, a new leader of the queue's topic reports a high watermark that is not current yet.
+@pytest.mark.parametrize("seed", [0, 1, 116])
 def test_a_queue_keeps_its_invariants_under_faults(seed):
     assert run_seed(seed).counts["change written"]
 

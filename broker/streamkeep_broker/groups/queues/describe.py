@@ -8,7 +8,6 @@ from heapq import nlargest
 from itertools import islice
 
 from streamkeep_broker.groups.queues.hosted import HostedQueue
-from streamkeep_broker.groups.queues.reader import UNKNOWN
 from streamkeep_broker.groups.queues.state import WAITING
 from streamkeep_common.queues import DEAD_LETTERS
 from streamkeep_common.settings import TopicSettings
@@ -30,7 +29,7 @@ def describe_queue(queue: HostedQueue, now_ms: int) -> QueueInfo:
         is_paused=header.is_paused,
         backlog=sum(_backlog(queue, partition) for partition in sources),
         undecided=sum(_undecided(queue, partition) for partition in sources),
-        is_incomplete=any(each.end_offset == UNKNOWN for each in sources.values()),
+        is_incomplete=not all(each.is_end_known for each in sources.values()),
         leased=sum(state.records[holder.number] for holder in state.holders.values()),
         waiting=state.records[WAITING],
         blocked=queue.dispatcher.blocked_total,

@@ -88,6 +88,8 @@ class Source:
         self.number = max(partition, 0)
         self.log_start_offset = self.high_watermark = self.end_offset = UNKNOWN
         """`end_offset` is the last stable offset."""
+        self.is_end_known = False
+        """False until a leader has answered, and while a new one may report a lower end than the real one."""
         self.problem = ""
         self.cached = CachedFrames(cache)
         self.ahead: deque[tuple[int, int]] = deque()
@@ -349,7 +351,7 @@ class TopicReader:
                 self._relocate(source)
             return
         source.problem, source.is_verified, source.end_offset = "", True, fetched.last_stable_offset
-        source.high_watermark = fetched.high_watermark
+        source.high_watermark, source.is_end_known = fetched.high_watermark, not fetched.is_watermark_stale
         self._note_log_start(source, fetched.log_start_offset)
         self._listener.fetched()
 
