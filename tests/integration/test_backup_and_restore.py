@@ -110,6 +110,14 @@ async def write_every_kind(cluster):
     await write(cluster, b"last")
 
 
+async def write_only_a_marker(cluster):
+    """Abort a transaction that has added the partition, but has written nothing to it."""
+    async with Producer(cluster.bootstrap, transactional_id="empty", linger_ms=60_000) as producer:
+        transaction = await producer.begin_transaction()
+        await transaction.send("orders", b"never sent")
+        await transaction.abort()
+
+
 async def test_a_partition_that_moved_after_the_coordinators_copy_is_reported_and_restored(tmp_path):
     async with Cluster(tmp_path, brokers=2) as cluster:
         data_dir = tmp_path / "coordinator-1"
@@ -140,6 +148,7 @@ async def test_a_partition_that_moved_after_the_coordinators_copy_is_reported_an
             await admin.create_topic("brief", partitions=1, settings={"retention_ms": "1"})
         code, printed = await ask(cluster, "log", "restore", orphan, "brief")
         assert code == 1 and "retention" in printed, printed
+        await write_only_a_marker(cluster)
         code, printed = await ask(cluster, "log", "restore", orphan, "orders")
         assert code == 0 and "Appended 3 records to orders:0" in printed, printed
         code, printed = await ask(cluster, "log", "restore", orphan, "orders")

@@ -116,6 +116,7 @@ async def test_clients_follow_a_new_password_and_stop_when_their_user_is_removed
             await consumer.subscribe("temp")
             await (await producer.send("temp", b"before"))
             assert (await anext(aiter(consumer))).value == b"before"
+            await consumer.commit()  # A member that is slow to reconnect resumes from here.
 
             file.write_text("second password")
             await admin.set_password("temp", "second password")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -17,7 +18,7 @@ from streamctl.ui.output import emit, note
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
-    from streamkeep import Producer
+    from streamkeep import Producer, TopicPartition
     from streamkeep_broker.log.directories.salvage import Salvage
     from streamkeep_common.records.decode import RecordColumns
     from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
@@ -161,7 +162,9 @@ async def _check_destination(cluster: Cluster, topic: TopicInfo, log: Salvage, c
     if isinstance(end, Exception):
         raise end
     objections = []
-    if end.offset > copy.next_offset:
+    if end.offset > copy.next_offset and await _has_records(
+        cluster, destination, copy.next_offset, end.offset
+    ):
         objections.append(
             f"{copy.topic}:{copy.partition} already has records, up to offset {end.offset - 1}. If the "
             f"recovery kept them, pass --from-offset {end.offset}. If an earlier restore wrote them, they "
@@ -178,6 +181,23 @@ async def _check_destination(cluster: Cluster, topic: TopicInfo, log: Salvage, c
         raise CommandError(f"nothing was appended: {'. Also, '.join(objections)}. --force appends anyway")
     for each in objections:
         note(f"Warning: {each}.")
+
+
+async def _has_records(cluster: Cluster, partition: TopicPartition, start: int, end: int) -> bool:
+    """Return whether these offsets hold or held more than transaction markers.
+
+    After a recovery, a transaction coordinator may send a marker again, to a partition that is now empty.
+    """
+    from streamkeep import Consumer
+    from streamkeep.errors import OffsetOutOfRangeError
+
+    async with Consumer(cluster.client, isolation="read_uncommitted") as consumer:
+        try:
+            await consumer.assign({partition: start})
+            async with aclosing(consumer.batches(until={partition: end})) as batches:
+                return await anext(batches, None) is not None
+        except OffsetOutOfRangeError:
+            return True
 
 
 def _outlives(log: Salvage, from_offset: int, settings: Mapping[str, str]) -> bool:

@@ -19,6 +19,9 @@ from streamkeep.serializers import SchemaRegistryError
 from streamkeep.serializers.registry.admin import RegistryAdmin
 from streamkeep.serializers.registry.client import NotRegisteredError, RefusedError, Schema
 
+INVALID = "Invalid schema"
+"""How a registry's reason begins if it answers a compatibility check of an invalid schema."""
+
 
 def register(
     invocation: Invocation,
@@ -68,6 +71,8 @@ def check(
         if is_new
         else registry.incompatibilities(subject, schema, version)
     )
+    if reasons and reasons[0].startswith(INVALID):
+        raise CommandError(escape_line(reasons[0]))
     if invocation.is_data:
         emit(
             invocation,
