@@ -335,12 +335,18 @@ class Leader:
             active_groups=self._active_groups[:MAX_LISTED],
             acls_ms=None if self._acls is None else self._acls.copied_ms,
         )
+        before = {each.topic: each for each in self._destination.state.status.topics}
         if self._plans is None:  # The source has not answered this leader yet.
-            status.topics.extend(self._destination.state.status.topics)
+            status.topics.extend(before.values())
         for name, plan in (self._plans or {}).items():
             status.topics.append(
                 topic_status(
-                    name, plan, self._source_points.get(name), progress, is_growing=name in self._growing
+                    name,
+                    plan,
+                    self._source_points.get(name),
+                    progress,
+                    before=before.get(name),
+                    is_growing=name in self._growing,
                 )
             )
         return status

@@ -116,24 +116,31 @@ def topic_status(
     source_point: TopicPoint | None,
     progress: Mapping[TopicPartition, Progress],
     *,
+    before: StoredTopicStatus | None,
     is_growing: bool,
 ) -> StoredTopicStatus:
     """Return the mirroring status to store for a topic. `source_point` has the source's latest offsets, and
-    `progress` says how far each partition has been copied.
+    `progress` says how far each partition has been copied. A mirror whose progress is not read, such as a
+    paused one, keeps the counts of the status `before`.
     """
     status = StoredTopicStatus(topic=name, state=plan.state, detail=plan.detail)
     status.unmapped_settings.extend(plan.source.unmapped_settings if plan.source is not None else ())
     if plan.state is State.PROMOTED and is_growing:
         status.state, status.detail = State.SOURCE_GROWING, _GROWING
-    if plan.state is not State.COPYING or plan.mirror is None:
+    if plan.mirror is None or plan.state not in _OF_MIRRORS:
         return status
     found = (progress.get(TopicPartition(name, number)) for number in range(len(plan.mirror.partitions)))
     known = {number: each for number, each in enumerate(found) if each is not None}
+    if before is not None and not known:
+        status.cuts, status.holes = before.cuts, before.holes
+        status.lost_offsets, status.skipped_offsets = before.lost_offsets, before.skipped_offsets
     for each in known.values():
         status.cuts += each.checkpoint.cuts
         status.holes += each.checkpoint.holes
         status.lost_offsets += each.checkpoint.lost_offsets
         status.skipped_offsets += each.checkpoint.skipped_offsets
+    if plan.state is not State.COPYING:
+        return status
     errors = {number: each.checkpoint.error for number, each in known.items() if each.checkpoint.error}
     if errors:
         status.state, status.detail = State.STOPPED, f"{len(errors)} of its partitions cannot be copied"

@@ -9,7 +9,7 @@ from streamkeep import errors
 from streamkeep.mirror.operations.drill import drill
 from streamkeep.mirror.operations.plans import MirrorOperationError
 from streamkeep.mirror.operations.switchover import switchover
-from tests.sim.regions import in_two_regions
+from tests.sim.regions import in_two_regions, play
 from tests.simulated.mirror_operations.scenes import fail_over, move_from_kafka, topic_status
 
 
@@ -77,6 +77,29 @@ async def test_a_paused_topic_is_reported_holds_up_no_other_and_catches_up_when_
     assert await west.admin.resume_mirror("dr", ["t"]) == ["t"]
     await regions.caught_up(config)
     assert await west.values("t") == [[b"new"]]
+
+
+@pytest.mark.parametrize("state", ["paused", "source-gone"])
+def test_a_topic_that_is_no_longer_copied_still_reports_its_holes(state):
+    async def story(regions):
+        east, config = regions.east, regions.config("t")
+        await east.admin.create_topic("t", partitions=1)
+        await east.write("t", [b"copied"])
+        await regions.stop_link(await regions.run_link(config))
+        for value in (b"deleted", b"kept"):
+            await east.write("t", [value])
+        await east.admin.delete_records({("t", 0): 2})
+        await regions.run_link(config)
+        await topic_status(regions, config, holes=1)
+        await (
+            regions.west.admin.pause_mirror("dr", ["t"])
+            if state == "paused"
+            else east.admin.delete_topic("t")
+        )
+        await regions.sleep(10)
+        await topic_status(regions, config, state=state, holes=1, lost_offsets=1)
+
+    play(story)
 
 
 @in_two_regions
