@@ -28,18 +28,22 @@ def _item(registry, number, kind):
 
 
 @pytest.mark.parametrize("target", ["sqlite", "postgresql"], indirect=True)
-async def test_a_string_is_not_decoded_as_base64_for_a_binary_column(delivery, target):
+@pytest.mark.parametrize(
+    ("first", "second", "column"), [("bytes", "string", "binary"), ("string", "bytes", "text")]
+)
+async def test_a_column_does_not_mix_strings_and_bytes(delivery, target, first, second, column):
     with MockRegistry() as registry:
         delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
-        await delivery.run(_item(registry, 1, "bytes"))
-        with pytest.raises(Refused, match="column 'raw' is binary"):
-            await delivery.run(_item(registry, 2, "string"))
+        await delivery.run(_item(registry, 1, first))
+        with pytest.raises(Refused, match=f"column 'raw' is {column}"):
+            await delivery.run(_item(registry, 2, second))
     assert target.sql("select id from items") == [(1,)]
 
 
 @pytest.mark.parametrize("target", ["sqlite"], indirect=True)
-async def test_bytes_beside_strings_are_warned_of(delivery, target, caplog):
+async def test_bytes_beside_strings_in_json_are_warned_of(delivery, target, caplog):
     with MockRegistry() as registry:
         delivery.config |= {"schema_registry": registry.url, "auto_create": True, "key": ["id"]}
+        target.sql("create table items (id integer primary key, raw json)")
         await delivery.run(_item(registry, 1, "string"), _item(registry, 2, "bytes"))
     assert "'raw' is a string in one schema and bytes in another" in caplog.text

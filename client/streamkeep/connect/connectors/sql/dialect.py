@@ -38,7 +38,7 @@ class Dialect:
                 not column["nullable"] and column["default"] is None,
                 "computed" in column,
                 "json" if isinstance(column["type"], sa.JSON) else "text",
-                is_binary=isinstance(column["type"], sa.LargeBinary),
+                holds="binary" if isinstance(column["type"], sa.LargeBinary) else None,
             )
             for column in inspector.get_columns(name, self._schema)
         }

@@ -29,9 +29,14 @@ from streamkeep.datatypes.times import TimeFormats, format_of
 COPY_FROM_ROWS = 500
 """The minimum number of rows to write with COPY. Fewer do not justify the temporary table that it needs."""
 
+_TEXT_OUTPUTS = ("textout", "varcharout", "bpcharout", "citextout")
 _KINDS: Mapping[str, Literal["json", "text"]] = {
     **dict.fromkeys(("json_out", "jsonb_out", "array_out"), "json"),
-    **dict.fromkeys(("textout", "varcharout", "bpcharout", "citextout"), "text"),
+    **dict.fromkeys(_TEXT_OUTPUTS, "text"),
+}
+_HOLDS: Mapping[str, Literal["text", "binary"]] = {
+    "byteaout": "binary",
+    **dict.fromkeys(_TEXT_OUTPUTS, "text"),
 }
 _MONEY_MARK = "select coalesce(substring(1.5::money::text from '1(.)5'), '.')"
 # For each column, the output function and array delimiter of its type and then of each type inside it.
@@ -172,7 +177,7 @@ class PostgresDialect(Dialect):
                 generated,
                 _KINDS.get(outputs[0], "scalar"),
                 postgresql_rounding(outputs[-1], modifier),
-                is_binary=outputs[0] == "byteaout",
+                holds=_HOLDS.get(outputs[0]),
             )
             for column, outputs, delimiters, required, generated, modifier in found
         }

@@ -13,8 +13,10 @@ from streamkeep.connect import Record, Rejected
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.records import JsonKey
 from streamkeep.connect.schemas import registry_hint
-from streamkeep.datatypes.declarations import TEXT, published_types
+from streamkeep.datatypes.declarations import published_types
 from streamkeep.datatypes.times import TimeError
+
+_STRING_KINDS = {"text": "a string", "binary": "bytes"}
 
 Fields: TypeAlias = dict[str, bytes]
 """A record's fields by name. The values remain JSON text, so that numbers and documents keep every digit."""
@@ -35,8 +37,8 @@ class Column(NamedTuple):
     """The category of the column's type, which decides how a record key is parsed. `json` includes arrays."""
     rounds: Callable[[bytes], bool] | None = None
     """Returns whether the database rounds a value, for a column that may do so without an error."""
-    is_binary: bool = False
-    """Whether the column reads a string as base64."""
+    holds: Literal["text", "binary"] | None = None
+    """Which strings the column is for, if it is known to be for only one kind."""
 
 
 @dataclass(frozen=True)
@@ -132,18 +134,21 @@ def plan_runs(table: Table, entries: Iterable[Entry], settings: Settings) -> lis
     return runs
 
 
-def reject_declared_text(table: Table, entries: Iterable[Entry], records: Sequence[Record]) -> None:
-    """Reject a schema's string for a binary column, which would decode it if it happened to be base64."""
-    if not any(column.is_binary for column in table.columns.values()):
-        return
+def reject_confused_strings(table: Table, entries: Iterable[Entry], records: Sequence[Record]) -> None:
+    """Reject a schema's string for a binary column, and its bytes for a text column.
+
+    JSON has bytes in base64, so the first would be decoded and the second stored as base64, without an error.
+    """
     for position, _, fields in entries:
         published = published_types(records[position].headers)
         for field, declared in published.members.items() if published and fields else ():
-            name = table.column_of(field) if declared == TEXT else None
-            if name and table.columns[name].is_binary and (fields or {}).get(field, NULL) != NULL:
+            name = table.column_of(field) if declared.kind in _STRING_KINDS else None
+            holds = table.columns[name].holds if name else None
+            if holds not in (None, declared.kind) and (fields or {}).get(field, NULL) != NULL:
                 raise Rejected(
-                    f"the record does not fit the table {table.name}: column {name!r} is binary, and the "
-                    "record's schema has a string; change the type of the column or of the field",
+                    f"the record does not fit the table {table.name}: column {name!r} is {holds}, and the "
+                    f"record's schema has {_STRING_KINDS[declared.kind]}; change the type of the column or "
+                    "of the field",
                     position,
                 )
 

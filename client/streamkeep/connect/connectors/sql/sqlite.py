@@ -59,7 +59,7 @@ class SqliteDialect(Dialect):
             convert=convert,
             kind="text" if convert in (text_of, _other) else "scalar",
             rounds=exceeds_sqlite_numeric if convert is _decimal else rounds,
-            is_binary=convert is binary_of,
+            holds="binary" if convert is binary_of else "text" if convert is text_of else None,
         )
 
 

@@ -29,7 +29,7 @@ from streamkeep.connect.connectors.sql.rows import (
     key_fields,
     parse,
     plan_runs,
-    reject_declared_text,
+    reject_confused_strings,
 )
 from streamkeep.connect.connectors.sql.settings import Settings
 from streamkeep.connect.connectors.sql.sqlite import SqliteDialect
@@ -214,7 +214,7 @@ class Writer:
         if table.key and any(entry.fields is None for entry in entries):
             _require(dialect.missing_for_deletes(table))
         if self._settings.schema_registry:
-            reject_declared_text(table, entries, records)
+            reject_confused_strings(table, entries, records)
         runs = plan_runs(table, entries, self._settings)
         self._warn_of_rounding(table, entries)
         return table, runs
