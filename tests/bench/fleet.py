@@ -1,8 +1,9 @@
 """`make bench ONLY=fleet`: many producers that each send a few small records to many partitions.
 
-Streamkeep runs beside its last release and a warmed-up Kafka, each on three nodes with three replicas. The
-systems take turns at each rate, so that they meet the same conditions. drivers/fleet_load.py is the workload.
-Afterwards, drivers/fleet_waits.py times lone records, transaction commits and offset commits.
+Streamkeep runs beside its last release and a warmed-up Kafka, each on three nodes with three replicas. Only
+one system runs at a time, because near saturation even an idle one adds much latency to the others.
+drivers/fleet_load.py is the workload. Afterwards, drivers/fleet_waits.py times lone records, transaction
+commits and offset commits.
 """
 
 import argparse
@@ -16,11 +17,9 @@ from typing import NamedTuple
 from tests.bench.__main__ import WORK
 from tests.bench.driver import DRIVERS
 from tests.bench.peers.kafka import Kafka
+from tests.bench.peers.release import RELEASE, Release
 from tests.bench.peers.streamkeep import Streamkeep
-from tests.support.source import ROOT
 
-RELEASE = "a39f0403"
-PACKAGES = ("protos", "common", "client", "coordinator", "broker")
 RATES = "250,500,750,1000,1500,2000,10000"
 WARM_S = 5
 KAFKA_WARM_RATE = 2_000
@@ -46,22 +45,6 @@ class Result(NamedTuple):
         return not self.missing and self.p99_ms < P99_LIMIT_MS
 
 
-class Release(Streamkeep):
-    """The servers and the SDK of RELEASE, taken from this repository's history."""
-
-    def __init__(self):
-        source = WORK / f"source-{RELEASE}"
-        source.mkdir(parents=True, exist_ok=True)
-        archive = subprocess.run(
-            ["git", "archive", RELEASE, *PACKAGES], cwd=ROOT, stdout=subprocess.PIPE, check=False
-        )
-        if archive.returncode:
-            raise SystemExit(f"this clone lacks commit {RELEASE}: fetch it, or run with PEERS=kafka")
-        subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
-        self.variables = {"PYTHONPATH": os.pathsep.join(str(source / each) for each in PACKAGES)}
-        super().__init__(WORK / "fleet-release", 3, environment=self.variables)
-
-
 def run_driver(system, driver, *arguments):
     """Run a script of drivers/ with the system's own client, and yield each JSON line that it prints."""
     kind = "kafka" if isinstance(system, Kafka) else "streamkeep"
@@ -85,30 +68,37 @@ def run_phases(system, phases):
         yield Result(**each)
 
 
-def compare_waits(systems, rounds):
-    """Print the figures of drivers/fleet_waits.py, from the last of these interleaved rounds."""
-    figures = {}
-    for name, system in [*systems.items()] * rounds:
-        [figures[name]] = run_driver(system, "fleet_waits.py")
+def measure(name, system, rates, arguments):
+    """Start the system, and return its result at each rate and the figures of drivers/fleet_waits.py."""
+    results = []
+    with ExitStack() as stack:
+        stack.callback(system.stop)
+        system.start()
+        if isinstance(system, Kafka):
+            print(f"warming Kafka up for {arguments.kafka_warm_up} s", flush=True)
+            list(run_phases(system, [(KAFKA_WARM_RATE, 0, arguments.kafka_warm_up)]))
+        for rate in rates:
+            results += run_phases(system, [(rate, WARM_S, arguments.seconds)])
+            print(f"{name:10} {results[-1]}", flush=True)
+        for _ in ("warm-up", "measured"):
+            [waits] = run_driver(system, "fleet_waits.py")
+    return results, waits
+
+
+def compare_waits(figures):
     ours = figures.pop("Streamkeep")
     for what, mine in ours.items():
         theirs = (f"{mine / each[what]:.2f} of {name}'s {each[what]:.1f}" for name, each in figures.items())
         print(", ".join((f"{what}: {mine:.1f}", *theirs)), flush=True)
 
 
-def start_systems(stack, peers, kafka_warm_s):
+def make_systems(peers):
     systems = {"Streamkeep": Streamkeep(WORK / "fleet", 3)}
     if "release" in peers:
-        systems[RELEASE] = Release()
+        systems[RELEASE] = Release(WORK)
     if "kafka" in peers:
         systems["Kafka"] = Kafka(WORK, 3)
         systems["Kafka"].get()
-    for system in systems.values():
-        stack.callback(system.stop)
-        system.start()
-    if "kafka" in peers:
-        print(f"warming Kafka up for {kafka_warm_s} s", flush=True)
-        list(run_phases(systems["Kafka"], [(KAFKA_WARM_RATE, 0, kafka_warm_s)]))
     return systems
 
 
@@ -132,15 +122,11 @@ def main():
     parser.add_argument("--kafka-warm-up", type=int, default=180, metavar="SECONDS")
     arguments = parser.parse_args()
     rates = [int(each) for each in arguments.rates.split(",")]
-    with ExitStack() as stack:
-        systems = start_systems(stack, arguments.peers.split(","), arguments.kafka_warm_up)
-        results = {name: [] for name in systems}
-        for rate in rates:
-            for name, system in systems.items():
-                results[name] += run_phases(system, [(rate, WARM_S, arguments.seconds)])
-                print(f"{name:10} {results[name][-1]}", flush=True)
-        summarize(results)
-        compare_waits(systems, rounds=2)
+    results, waits = {}, {}
+    for name, system in make_systems(arguments.peers.split(",")).items():
+        results[name], waits[name] = measure(name, system, rates, arguments)
+    summarize(results)
+    compare_waits(waits)
 
 
 if __name__ == "__main__":
