@@ -300,6 +300,8 @@ class Operator:
             self.note("records expired")
         if lost_grants := [each for each in RULES if warns(report, "never copied", str(each))]:
             await self.spare.admin.remove_acls(lost_grants)
+        if warns(report, f"{QUEUE}.dead never reached"):  # It would conflict with the live cluster's own.
+            await self.spare.admin.delete_topic(f"{QUEUE}.dead")
         return report
 
     async def fail_over_and_back(self, **options):
