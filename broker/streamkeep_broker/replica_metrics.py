@@ -32,6 +32,8 @@ class ReplicaMetrics:
         counter, gauge = metrics.counter, metrics.gauge
         self._pushed_bytes = counter("pushed_bytes", "Log bytes pushed to followers")
         self._followed_bytes = counter("followed_bytes", "Log bytes replicated from leaders")
+        self._uncounted_bytes = 0
+        metrics.before_render(self._count_followed)
         self._cuts = counter("log_cuts", "Follower logs truncated after diverging from the leader")
         self._corrupt_pushes = counter("corrupt_pushes", "Pushes from leaders that were corrupted in transit")
         self._push_streams = gauge("push_streams", "Open replication streams to followers")
@@ -63,7 +65,11 @@ class ReplicaMetrics:
 
     def followed(self, size_bytes: int) -> None:
         """Count the bytes replicated from a leader."""
-        self._followed_bytes.inc(size_bytes)
+        self._uncounted_bytes += size_bytes  # This runs for every batch, and a counter takes a lock.
+
+    def _count_followed(self) -> None:
+        self._followed_bytes.inc(self._uncounted_bytes)
+        self._uncounted_bytes = 0
 
     def cut(self) -> None:
         """Count a follower log that was truncated or reset."""

@@ -51,6 +51,18 @@ def run_watched(
     return task
 
 
+def call_soon_watched(work: Callable[[], None], on_failure: Callable[[Exception], None]) -> None:
+    """Call `work` in the next event loop iteration, and call `on_failure` if it raises."""
+    asyncio.get_running_loop().call_soon(_call_watched, work, on_failure)
+
+
+def _call_watched(work: Callable[[], None], on_failure: Callable[[Exception], None]) -> None:
+    try:
+        work()
+    except Exception as error:
+        on_failure(error)
+
+
 async def cancel_and_wait(*tasks: asyncio.Future[Any] | None) -> list[Any]:
     """Cancel the tasks, wait until all have ended, and return the result or exception of each.
 

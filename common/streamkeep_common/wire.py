@@ -16,11 +16,19 @@ def field(number: int, *contents: bytes) -> tuple[bytes, ...]:
     The contents stay separate byte strings, to avoid a copy.
     """
     size = sum(map(len, contents))
-    return (_TAGS[number], _BYTES[size] if size < 0x80 else _varint(size), *contents)
+    return (_TAGS[number], _BYTES[size] if size < 0x80 else varint(size), *contents)
 
 
-def _varint(value: int) -> bytes:
-    if 0x80 <= value < 0x4000:  # the size of most small batches
+def tag(number: int) -> bytes:
+    """Return the tag that begins a bytes or message field with this field number (1 to 15)."""
+    return _TAGS[number]
+
+
+def varint(value: int) -> bytes:
+    """Encode a length."""
+    if value < 0x80:
+        return _BYTES[value]
+    if value < 0x4000:  # the size of most small batches
         return _BYTES[value & 0x7F | 0x80] + _BYTES[value >> 7]
     out = bytearray()
     while value > 0x7F:

@@ -56,6 +56,11 @@ class LeaderEpochs:
     def starts(self) -> Sequence[EpochStart]:
         return self._starts
 
+    @property
+    def has_unsaved(self) -> bool:
+        """Whether an epoch was added since the last call of `saved`."""
+        return bool(self._unsaved)
+
     def assign(self, epoch: int, start_offset: int) -> None:
         """Record that `epoch` starts at `start_offset`. An earlier epoch that wrote nothing is dropped."""
         if epoch == self.latest:
@@ -77,6 +82,8 @@ class LeaderEpochs:
 
     def at(self, offset: int) -> int:
         """Return the epoch in which the record at `offset` was written, or 0 if it is unknown."""
+        if self._starts and self._starts[-1].start_offset <= offset:
+            return self._starts[-1].epoch
         number = bisect_right(self._starts, offset, key=_start_offset)
         return self._starts[number - 1].epoch if number else 0
 

@@ -346,14 +346,17 @@ class LogManager:
         Raises the errors of `check_appendable`, or CorruptLogError.
         """
         log_dir = self._logs.open_directory_of(log)
-        self.check_appendable(log, uses_reserve=uses_reserve)
-        known = len(log.producers)
+        if not log_dir.directory.has_room(log.settings.min_free_bytes):
+            self.check_appendable(log, uses_reserve=uses_reserve)
+        producers = log.producers.by_id
+        known = len(producers)
         try:
             appended = log.append(batch, payload, leader_epoch=leader_epoch, now_ms=now_ms)
         except OSError as error:
             raise log_dir.write_failed(error) from error
         log_dir.wrote(log, FRAME_HEADER_BYTES + len(payload))
-        self.producer_limit.appended(log, known)
+        if len(producers) > known:
+            self.producer_limit.appended(log, known)
         return appended
 
     def append_frames(
@@ -370,14 +373,17 @@ class LogManager:
         Raises the errors of `append` and of `PartitionLog.append_frames`.
         """
         log_dir = self._logs.open_directory_of(log)
-        self.check_appendable(log, uses_reserve=uses_reserve)
-        known = len(log.producers)
+        if not log_dir.directory.has_room(log.settings.min_free_bytes):
+            self.check_appendable(log, uses_reserve=uses_reserve)
+        producers = log.producers.by_id
+        known = len(producers)
         try:
             log.append_frames(frames, previous_end_offset=previous_end_offset, leader_epoch=leader_epoch)
         except OSError as error:
             raise log_dir.write_failed(error) from error
         log_dir.wrote(log, len(frames))
-        self.producer_limit.appended(log, known)
+        if len(producers) > known:
+            self.producer_limit.appended(log, known)
 
     async def truncate(self, log: PartitionLog, offset: int, *, keeps_copied: bool = False) -> None:
         """Truncate the log so that no batch extends past `offset`.

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, NoReturn, Protocol, TypeVar
 
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
 from streamkeep_broker.log.compaction.extent import Extent, encode_extent
@@ -303,7 +303,7 @@ class PartitionLog:
             names_unsynced=recovered.names_unsynced,
             closed_offset=recovered.closed_offset,
         )
-        self._reader = LogReader(self._disk, self._worker, self._recent)
+        self._reader = LogReader(self._disk, self._worker)
         self._defects = recovered.defects
         self.compacted = recovered.compacted
         self.cut_epoch = recovered.cut_epoch
@@ -333,7 +333,7 @@ class PartitionLog:
         It is the first offset of the earliest undecided transaction, or the log start offset if that is
         greater.
         """
-        return max(self.log_start_offset, self.transactions.stable_end(self.high_watermark))
+        return max(self.log_start_offset, self.producers.transactions.stable_end(self.high_watermark))
 
     @property
     def transactions(self) -> TransactionStates:
@@ -401,12 +401,8 @@ class PartitionLog:
         self.check_in_range(offset)
         if offset >= min(end_offset, self.log_end_offset):
             return LogSlice(b"", offset)
-        if cursor is not None:
-            recent = self._reader.read_recent(
-                self._segments.active, offset, max_bytes=max_bytes, end_offset=end_offset, cursor=cursor
-            )
-            if recent is not None:
-                return recent
+        if cursor is not None and (recent := self.read_recent(offset, max_bytes, end_offset, cursor)):
+            return LogSlice(*recent)
         return await self._read_with_retry(
             offset,
             lambda: self._reader.read(
@@ -418,6 +414,23 @@ class PartitionLog:
                 interval_bytes=self.settings.index_interval_bytes,
             ),
         )
+
+    def read_recent(
+        self, offset: int, max_bytes: int, end_offset: int, cursor: ReadCursor
+    ) -> tuple[bytes, int] | None:
+        """Continue the cursor's last read from the batches in memory, or return None if that needs `read`.
+
+        The result is that of `read`, and is never empty.
+        """
+        segment = self._segments.active
+        continues = cursor.segment is segment and cursor.next_offset == offset >= self.log_start_offset
+        if not continues or cursor.verifies_all or segment.defects:
+            return None
+        recent = self._recent.get(segment, cursor.position, max_bytes=max_bytes, end_offset=end_offset)
+        if recent is not None:
+            cursor.position += len(recent[0])
+            cursor.next_offset = recent[1]
+        return recent
 
     async def read_with_aborted(
         self, offset: int, *, max_bytes: int, end_offset: int, cursor: ReadCursor | None = None
@@ -523,7 +536,8 @@ class PartitionLog:
         and CorruptLogError if the log is corrupt. Raises StorageFailedError if the log is being rebuilt or an
         earlier failed write could not be rolled back.
         """
-        self._check_takes_appends()
+        if self._refused or self._defects:
+            self._refuse_append()
         log_append_time = self.settings.timestamp_type == "append" and batch.record_count > 0
         timestamp_ms = now_ms if log_append_time else batch.max_timestamp_ms
         last_offset_delta = batch.last_offset_delta
@@ -571,7 +585,8 @@ class PartitionLog:
         Raises the errors of `check_pushed_frames` and of `append`. If a write fails, batches that were
         already written remain in the log.
         """
-        self._check_takes_appends()
+        if self._refused or self._defects:
+            self._refuse_append()
         if previous_end_offset != self.log_end_offset:
             raise InvalidPushError(
                 f"the frames start at offset {previous_end_offset}, which is not the end of {self!r}"
@@ -637,10 +652,8 @@ class PartitionLog:
         self._segments.size_bytes += len(frame)
         self.log_end_offset = next_offset
 
-    def _check_takes_appends(self) -> None:
-        if self._refused:
-            raise StorageFailedError(self._refused)
-        self.check_no_defects()
+    def _refuse_append(self) -> NoReturn:
+        raise StorageFailedError(self._refused) if self._refused else CorruptLogError(str(self._defects[0]))
 
     def _roll_back_write(self, segment: Segment, failure: OSError) -> None:
         """Truncate the bytes that a failed write left after the last complete batch.
@@ -751,8 +764,10 @@ class PartitionLog:
         Call `flushed` before beginning another flush. Just after a segment roll, the flush covers only the
         rolled segment, and `needs_flush` stays true. Raises OSError.
         """
-        self._save_leader_epochs()
-        self._save_extent()
+        if self.leader_epochs.has_unsaved:
+            self._save_leader_epochs()
+        if self._is_extent_unsaved:
+            self._save_extent()
         return self._segments.begin_commit(self.flushed_end_offset, is_read=self.owner.may_have_readers)
 
     def flushed(self, end_offset: int) -> None:
@@ -762,9 +777,8 @@ class PartitionLog:
         self._segments.end_commit()
 
     def _save_leader_epochs(self) -> None:
-        if self.leader_epochs.unsaved():
-            self._segments.names_unsynced = True
-            append_epochs(self._files, self.path, self.leader_epochs, self._segments.unsynced)
+        self._segments.names_unsynced = True
+        append_epochs(self._files, self.path, self.leader_epochs, self._segments.unsynced)
 
     # --- compaction ---
 
@@ -822,16 +836,15 @@ class PartitionLog:
         return compacted
 
     def _save_extent(self) -> None:
-        """Save how far the log is compacted to a file in its directory, if that has changed.
+        """Save how far the log is compacted to a file in its directory.
 
         It changes when a follower copies batches that its leader has compacted. The file is synced by the
         same flush as those batches.
         """
-        if self._is_extent_unsaved:
-            path = self.path / COPIED_COMPACTION_NAME
-            self._segments.names_unsynced = True
-            write_unsynced(self._files, path, encode_extent(self.compacted), self._segments.unsynced)
-            self._is_extent_unsaved = False
+        path = self.path / COPIED_COMPACTION_NAME
+        self._segments.names_unsynced = True
+        write_unsynced(self._files, path, encode_extent(self.compacted), self._segments.unsynced)
+        self._is_extent_unsaved = False
 
     # --- rebuilding ---
 
@@ -883,7 +896,8 @@ class PartitionLog:
         """
         assert self.flushed_end_offset == self.log_end_offset and not self.needs_flush, "flush before closing"
         self._segments.write_closing_state(self.producers)
-        self._save_leader_epochs()
+        if self.leader_epochs.has_unsaved:
+            self._save_leader_epochs()
         self.close_files()
 
     def close_files(self) -> None:

@@ -23,10 +23,11 @@ class InvalidPushError(InvalidBatchError):
 
 
 class PushedFrames(NamedTuple):
-    """The headers and greatest timestamp of the validated batches (one or more) that a leader pushed."""
+    """The headers, greatest timestamp and end offset of the validated batches that a leader pushed."""
 
     headers: list[FrameHeader]
     largest_timestamp_ms: int
+    next_offset: int
 
 
 def check_pushed_frames(
@@ -61,7 +62,7 @@ def check_pushed_frames(
         headers.append(header)
     if not headers:
         raise CorruptBatchError("the leader's replication message contains no batches")
-    return PushedFrames(headers, largest_timestamp_ms)
+    return PushedFrames(headers, largest_timestamp_ms, expected)
 
 
 def _discontinuity_error(

@@ -16,7 +16,6 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from streamkeep_broker.log.segment.frame_walk import BadFrameError
-from streamkeep_broker.log.segment.recent_frames import RecentFrames
 from streamkeep_broker.log.segment.segment import Segment
 from streamkeep_broker.log.segment.segment_files import load_index
 from streamkeep_broker.log.segment.segment_index import SegmentIndex
@@ -44,10 +43,10 @@ class ReadCursor:
     if `verifies_all` is set.
     """
 
-    __slots__ = ("_verifies_all", "index", "indexed", "next_offset", "position", "segment")
+    __slots__ = ("index", "indexed", "next_offset", "position", "segment", "verifies_all")
 
     def __init__(self, *, verifies_all: bool = False) -> None:
-        self._verifies_all = verifies_all
+        self.verifies_all = verifies_all
         self.segment: Segment | None = None
         self.indexed: Segment | None = None
         self.index: SegmentIndex | None = None
@@ -61,7 +60,7 @@ class ReadCursor:
     @property
     def verifies(self) -> bool:
         """Whether the next read must verify the checksums of the records."""
-        return self._verifies_all or self.segment is None
+        return self.verifies_all or self.segment is None
 
     def position_of(self, segment: Segment, offset: int) -> int | None:
         """Return the byte position of `offset` in the segment if the last read ended there, or else None."""
@@ -88,29 +87,12 @@ class _Bound(NamedTuple):
 class LogReader:
     """Reads batches from one log. The caller passes the log's current segments to each call."""
 
-    __slots__ = ("_disk", "_recent", "_warm", "_worker")
+    __slots__ = ("_disk", "_warm", "_worker")
 
-    def __init__(self, disk: Disk, worker: Worker, recent: RecentFrames) -> None:
+    def __init__(self, disk: Disk, worker: Worker) -> None:
         self._disk = disk
         self._worker = worker
-        self._recent = recent
         self._warm: Segment | None = None  # the most recently searched old segment, whose index is cached
-
-    def read_recent(
-        self, segment: Segment, offset: int, *, max_bytes: int, end_offset: int, cursor: ReadCursor
-    ) -> LogSlice | None:
-        """Serve a sequential read from the in-memory cache of recently appended batches.
-
-        Returns None if the segment file has to be read instead.
-        """
-        position = cursor.position_of(segment, offset)
-        if position is None or cursor.verifies or segment.defects:
-            return None
-        data, next_offset = self._recent.get(segment, position, max_bytes=max_bytes, end_offset=end_offset)
-        if not data:
-            return None
-        cursor.move(segment, position + len(data), next_offset)
-        return LogSlice(data, next_offset)
 
     async def read(
         self,

@@ -15,6 +15,7 @@ from typing import Protocol
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.mirroring.state import PartitionMirror
+from streamkeep_broker.replication.leading.commit_cycle import CommitCycle
 from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
 from streamkeep_broker.replication.positions import check_position, check_watermark_known
@@ -93,13 +94,25 @@ class Partition:
     """A partition's replica on this broker. It rejects requests until cluster metadata gives it a role.
 
     Other components assign callbacks to its attributes. `on_moved` is called when a flush or retention may
-    have advanced the log's offsets, `on_isr_due` when a follower is ready to join the ISR, and `on_damaged`
-    when the log is found corrupt. Each callback in `on_leadership` is called when the replica starts or stops
-    leading, or enters a new epoch as leader.
+    have advanced a follower's offsets, `on_isr_due` when a follower is ready to join the ISR, and
+    `on_damaged` when the log is found corrupt. Each callback in `on_leadership` is called when the replica
+    starts or stops leading, or enters a new epoch as leader.
     """
 
+    is_internal = False
+    """Whether only brokers may write to the partition."""
+    mirror: PartitionMirror | None = None
+    """The partition's mirroring state, or None if its topic has never been a mirror or read-only."""
+
     def __init__(
-        self, log: PartitionLog, *, logs: LogManager, clock: Clock, broker_id: int, replica_lag_ms: int
+        self,
+        log: PartitionLog,
+        *,
+        logs: LogManager,
+        cycle: CommitCycle,
+        clock: Clock,
+        broker_id: int,
+        replica_lag_ms: int,
     ) -> None:
         self.log = log
         self.leader = 0
@@ -107,10 +120,6 @@ class Partition:
         self.partition_epoch = 0
         self.leadership: Leadership | None = None
         """The leader's state, or None while this replica does not lead."""
-        self.is_internal = False
-        """Whether only brokers may write to the partition."""
-        self.mirror: PartitionMirror | None = None
-        """The partition's mirroring state, or None if its topic has never been a mirror or read-only."""
         self.is_truncating = False
         """Whether the follower is truncating the log or is about to."""
         self.uses_reserve = False
@@ -122,6 +131,7 @@ class Partition:
         self.on_damaged: Callable[[Partition], None] = _ignore_partition
         self.on_leadership: Sequence[Callable[[Partition], None]] = ()
         self._logs = logs
+        self._cycle = cycle
         self._clock = clock
         self._broker_id = broker_id
         self._replica_lag_s = replica_lag_ms / 1000
@@ -266,6 +276,7 @@ class Partition:
             brokers,
             log=self.log,
             logs=self._logs,
+            cycle=self._cycle,
             clock=self._clock,
             replica_lag_s=self._replica_lag_s,
             on_watermark=self._readers.notify_moved,
@@ -297,9 +308,11 @@ class Partition:
         """
         self.log.settings = settings
         self._logs.request_flush(self.log)
-        if self.leadership is not None:
+        if self.leadership is None:
+            self._catch_up_with_leader()
+        else:
             self.leadership.check_waiters()
-        self.advance()
+            self.leadership.advance()
 
     def storage_failed(self, error: StorageFailedError) -> None:
         """Fail the pending appends, because the log's disk has failed permanently."""
@@ -415,7 +428,7 @@ class Partition:
         The local high watermark advances only over records that this replica has itself stored as durably as
         the topic requires.
         """
-        assert not self.leads, "only followers receive a leader's watermark"
+        assert self.leadership is None, "only followers receive a leader's watermark"
         self._leaders_watermark = max(self._leaders_watermark, high_watermark)
         self._leaders_log_start = max(self._leaders_log_start, log_start_offset)
         self._catch_up_with_leader()
@@ -440,27 +453,21 @@ class Partition:
         if moved or log.log_start_offset > before:
             self._readers.notify_moved()
 
-    # --- progress ---
-
-    def advance(self) -> None:
-        """Advance the high watermark as far as possible."""
-        if self.leadership is not None:
-            self.leadership.advance()
-        else:
-            self._catch_up_with_leader()
-
     # --- LogOwner: calls from the log ---
 
     @property
     def may_have_readers(self) -> bool:
-        return not self.follows or len(self._readers) > 0
+        return self.leadership is not None or not self.follows or len(self._readers) > 0
 
     def copied_up_to(self) -> int | None:
         return None if self.leadership is None else self.leadership.copied_up_to()
 
     def log_advanced(self) -> None:
-        self.advance()
-        self.on_moved()
+        if self.leadership is None:
+            self._catch_up_with_leader()
+            self.on_moved()
+        else:
+            self.leadership.log_advanced()
 
     def tombstones_dropped(self, end_offset: int) -> None:
         if self.leadership is not None:

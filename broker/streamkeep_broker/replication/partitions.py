@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import islice
 from typing import Protocol
 
@@ -29,6 +30,7 @@ from streamkeep_broker.replication.image_changes import (
     removed,
     topic_of,
 )
+from streamkeep_broker.replication.leading.commit_cycle import CommitCycle
 from streamkeep_broker.replication.leading.preferred_read_replica import preferred_read_replica
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_broker.replication.replica_logs import ReplicaLogs
@@ -46,6 +48,7 @@ from streamkeep_common.errors import (
 from streamkeep_common.image import ClusterImage, ImageDelta, PartitionImage, TopicImage, difference
 from streamkeep_common.seams import Clock
 from streamkeep_common.settings import TopicSettings
+from streamkeep_common.tasks import call_soon_watched
 from streamkeep_proto.v1.errors_pb2 import LeaderHint
 
 LOGS_AT_ONCE = 10
@@ -91,6 +94,8 @@ class Partitions:
         self._following = following
         self._reports = reports
         self._on_isr_due = on_isr_due
+        call_soon = partial(call_soon_watched, on_failure=on_failure)
+        self._cycle = CommitCycle(call_soon=call_soon, stamp_ms=logs.retention_clock.stamp_ms)
         self._replica_logs = ReplicaLogs(logs, broker_id=broker_id)
         self._replica_reset = DamagedReplicaReset(
             logs, clock=clock, on_reset=self._replica_was_reset, on_end=self._rehost, on_failure=on_failure
@@ -124,7 +129,8 @@ class Partitions:
         cause (such as too many open files) may have passed.
         """
         key = (topic_id, partition)
-        self._create_pending_log(key)
+        if self._pending_logs:
+            self._create_pending_log(key)
         found = self._partitions.get(key)
         if found is None and key in self._failed:
             self._rehost(key)
@@ -135,9 +141,12 @@ class Partitions:
         return found
 
     def preferred_read_replica(self, partition: Partition, rack: str) -> LeaderHint | None:
-        """Return the replica that a consumer in `rack` should fetch from, or None if that is the leader."""
+        """Redirect a consumer in `rack`: return the replica to fetch from, or None if that is the leader."""
         image = self._image.partition(*partition.log.key)
-        return None if image is None else preferred_read_replica(self._image, image, rack)
+        replica = None if image is None else preferred_read_replica(self._image, image, rack)
+        if replica is not None and partition.leadership is not None:
+            partition.leadership.has_read_replicas = True
+        return replica
 
     def images(self) -> Iterator[tuple[Partition, PartitionImage]]:
         """Yield each hosted partition with its metadata."""
@@ -278,6 +287,7 @@ class Partitions:
         partition = Partition(
             log,
             logs=self._logs,
+            cycle=self._cycle,
             clock=self._clock,
             broker_id=self._broker_id,
             replica_lag_ms=self._replica_lag_ms,

@@ -92,7 +92,7 @@ class FetchReader:
     It keeps the position in the log, and tells the stream when the partition has new records or fails.
     """
 
-    __slots__ = ("cursor", "is_committed", "partition", "rack", "stream", "subscription_id")
+    __slots__ = ("cursor", "end_offset", "is_committed", "partition", "rack", "stream", "subscription_id")
 
     def __init__(self, stream: FetchStream, start: FetchStart, partition: Partition) -> None:
         self.stream = stream
@@ -101,13 +101,12 @@ class FetchReader:
         self.rack = start.rack
         self.is_committed = start.isolation == READ_COMMITTED
         self.cursor = ReadCursor()
-
-    @property
-    def end_offset(self) -> int:
-        log = self.partition.log
-        return log.last_stable_offset if self.is_committed else log.high_watermark
+        self.end_offset = partition.last_stable_offset if self.is_committed else partition.high_watermark
+        """The offset up to which the client may read."""
 
     def moved(self) -> None:
+        log = self.partition.log
+        self.end_offset = log.last_stable_offset if self.is_committed else log.high_watermark
         self.stream.moved(self.subscription_id)
 
     def ended(self, error: StreamkeepError) -> None:
@@ -164,7 +163,7 @@ class FetchStream:
         subscription = self._session.get(subscription_id)
         if subscription is not None:
             self._session.moved(subscription)
-            if subscription.ready or self._is_slow:
+            if subscription.queued or self._is_slow:
                 self._is_slow = False
                 self._to_write.set()
 
@@ -326,18 +325,26 @@ class FetchStream:
         """Fill the response with log data for the subscriptions that have unread records and credit."""
         sent_bytes = follower_bytes = turns = 0
         while response.room_bytes > 0 and (subscription := self._session.take()) is not None:
-            slice_, aborted = await self._read_slice(subscription, response.room_bytes)
-            if slice_.data and subscription.active:
-                response.add(_header(subscription, slice_.next_offset, aborted), slice_.data)
-                self._session.sent(subscription, len(slice_.data), slice_.next_offset)
-                partition, size_bytes = subscription.source.partition, len(slice_.data)
+            reader, offset = subscription.source, subscription.next_offset
+            partition, max_bytes = reader.partition, min(response.room_bytes, subscription.credit_bytes)
+            if recent := partition.log.read_recent(offset, max_bytes, reader.end_offset, reader.cursor):
+                data, next_offset = recent
+                aborted = partition.log.transactions.aborted.overlapping(offset, next_offset)
+            else:
+                (data, next_offset), aborted = await self._read_slice(subscription, max_bytes)
+            if data and subscription.active:
+                response.add(_header(subscription, next_offset, aborted), data)
+                size_bytes = len(data)
+                self._session.sent(subscription, size_bytes, next_offset)
                 partition.fetched_bytes += size_bytes
                 sent_bytes += size_bytes
-                follower_bytes += 0 if partition.leads else size_bytes
+                follower_bytes += 0 if partition.leadership else size_bytes
             turns += 1
             if turns % SLICES_AT_ONCE == 0:  # cached reads never yield, and there may be thousands
                 await asyncio.sleep(0)
-            if self._beat_s <= 0:  # each read may have waited for the disk
+            elif recent:
+                continue
+            if self._beat_s <= 0:  # this read may have waited for the disk
                 break
         if sent_bytes:
             self._throttle.charge_bytes(sent_bytes)
@@ -347,14 +354,14 @@ class FetchStream:
             self._service.observer.fetched_from_follower(follower_bytes)
 
     async def _read_slice(
-        self, subscription: Subscription[FetchReader], room_bytes: int
+        self, subscription: Subscription[FetchReader], max_bytes: int
     ) -> tuple[LogSlice, AbortedRanges]:
         reader = subscription.source
         log = reader.partition.log
         try:
             return await log.read_with_aborted(
                 subscription.next_offset,
-                max_bytes=min(room_bytes, subscription.credit_bytes, RESPONSE_BYTES),
+                max_bytes=max_bytes,
                 end_offset=reader.end_offset,
                 cursor=reader.cursor,
             )
@@ -380,11 +387,12 @@ def _header(
     subscription: Subscription[FetchReader], next_offset: int = 0, aborted: AbortedRanges = ()
 ) -> FetchedPartition:
     partition = subscription.source.partition
+    log = partition.log
     header = FetchedPartition(
         subscription=subscription.id,
-        high_watermark=partition.high_watermark,
-        log_start_offset=partition.log.log_start_offset,
-        last_stable_offset=partition.last_stable_offset,
+        high_watermark=log.high_watermark,
+        log_start_offset=log.log_start_offset,
+        last_stable_offset=log.last_stable_offset,
         leader_epoch=partition.leader_epoch,
         next_offset=next_offset,
         is_watermark_stale=partition.is_watermark_stale,

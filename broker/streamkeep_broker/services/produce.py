@@ -9,6 +9,7 @@ event loop iteration, so that appends cannot starve sessions, heartbeats and rep
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol, TypeVar
@@ -39,6 +40,7 @@ from streamkeep_proto.v1.broker_pb2 import (
     ProduceResponse,
     ProduceResult,
 )
+from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 TURN_S = 0.01
 """The time that all produce streams together may spend appending before they yield to other tasks."""
@@ -53,6 +55,9 @@ QUICK_APPENDS = 10
 """After this many quick appends in a row, a produce stream bypasses the shared queue for slow appends."""
 MANY_RECORDS = 20_000
 """A batch with more records than this is scheduled as a potentially slow append."""
+AT_ONCE = 32
+AT_ONCE_BYTES = 64 * 1024
+"""The time slice and the quota are checked after AT_ONCE quick batches, or after this many of their bytes."""
 STUCK_S = 1.0
 """How long the broker stops reading a producer's requests if too many of its batches are unanswered.
 
@@ -270,8 +275,9 @@ class ProduceStream:
         """Queue a batch's result for the next response."""
         if not self._abandoned:
             self._window.unanswered -= 1
+            if not self._answered:  # otherwise the writer has been woken
+                self._to_write.set()
             self._answered.append(pending)
-            self._to_write.set()
 
     # --- reading ---
 
@@ -310,14 +316,13 @@ class ProduceStream:
             )
         if self._throttle.delay_s():
             await self._throttle.wait()
-        request_id = request.request_id
         received_at = self._service.clock.monotonic()
-        size_bytes = 0
-        for item in batches:
+        items, size_bytes = deque(batches), 0
+        while items:
             if size_bytes and self._throttle.delay_s():
                 await self._throttle.wait()
-            may_take_long = bool(item.batch.attributes & CODEC_MASK) or item.batch.record_count > MANY_RECORDS
-            append = partial(self._append, request, item, PendingResult(self, item, request_id, received_at))
+            may_take_long = _may_take_long(items[0].batch)
+            append = partial(self._append_some, request, items, received_at, 1 if may_take_long else AT_ONCE)
             queues = may_take_long and self._quick_appends < QUICK_APPENDS
             appended_bytes, took_s = await self._service.in_turn(append, queues=queues)
             size_bytes += appended_bytes
@@ -327,13 +332,33 @@ class ProduceStream:
         self._throttle.charge_request()
         self._service.observer.produced(len(batches), size_bytes)
 
-    def _append(self, request: ProduceRequest, item: PartitionBatch, pending: PendingResult) -> int:
-        """Append one batch, and return the size of its records in bytes."""
-        batch = item.batch
-        payload = batch.records
-        pending.charge += len(payload)
-        self._window.unanswered += 1
-        self._budget.charge(pending.charge)
+    def _append_some(
+        self, request: ProduceRequest, items: deque[PartitionBatch], received_at: float, most: int
+    ) -> int:
+        """Append the first of `items` and the quick ones that follow it, and return their records' size."""
+        request_id, size_bytes, charge = request.request_id, 0, 0
+        for count in range(min(most, len(items))):
+            item = items[0]
+            batch = item.batch
+            if count and (size_bytes >= AT_ONCE_BYTES or _may_take_long(batch)):
+                break
+            items.popleft()
+            pending, payload = PendingResult(self, item, request_id, received_at), batch.records
+            pending.charge += len(payload)
+            size_bytes, charge = size_bytes + len(payload), charge + pending.charge
+            self._window.unanswered += 1
+            self._append(request, item, batch, payload, pending)
+        self._budget.charge(charge)
+        return size_bytes
+
+    def _append(
+        self,
+        request: ProduceRequest,
+        item: PartitionBatch,
+        batch: RecordBatch,
+        payload: bytes,
+        pending: PendingResult,
+    ) -> None:
         try:
             if not item.HasField("batch"):
                 raise InvalidRequestError("a produce request has no batch for one of its partitions")
@@ -349,7 +374,6 @@ class ProduceStream:
                 self._transactional.append(request.transactional_id, partition, item, payload, pending)
             else:
                 partition.append(batch, payload, leader_epoch=item.leader_epoch, pending=pending)
-        return len(payload)
 
     # --- writing ---
 
@@ -390,6 +414,10 @@ class ProduceStream:
             received_at = [pending.received_at for pending in answered]
             self._window.answered(min(received_at), max(received_at))
         return response, sum(pending.charge for pending in answered)
+
+
+def _may_take_long(batch: RecordBatch) -> bool:
+    return batch.attributes & CODEC_MASK != 0 or batch.record_count > MANY_RECORDS
 
 
 def _result(pending: PendingResult) -> ProduceResult:

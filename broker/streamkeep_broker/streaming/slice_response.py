@@ -8,15 +8,15 @@ therefore serializes only an item's small fields, and the log bytes are appended
 from __future__ import annotations
 
 from streamkeep_common.seams import Pieces
-from streamkeep_common.wire import field
+from streamkeep_common.wire import tag, varint
 from streamkeep_proto.v1.broker_pb2 import FetchedPartition
 from streamkeep_proto.v1.replication_pb2 import ReplicaPush
 
 # The target size of a response; a batch that crosses it is sent whole. Larger responses are no faster.
 RESPONSE_BYTES = 1024 * 1024
 
-_ITEMS = 1  # FetchResponse.partitions, ReplicateResponse.pushes
-_SLICE = 15  # FetchedPartition.data, ReplicaPush.frames
+_ITEM = tag(1)  # FetchResponse.partitions, ReplicateResponse.pushes
+_SLICE = tag(15)  # FetchedPartition.data, ReplicaPush.frames
 
 
 class ResponseBuilder:
@@ -25,21 +25,24 @@ class ResponseBuilder:
     def __init__(self, target_bytes: int = RESPONSE_BYTES) -> None:
         self._target_bytes = target_bytes
         self._pieces: list[bytes] = []
-        self.size_bytes = 0
+        self.room_bytes = target_bytes
+        """The number of bytes that may still be added. At zero or less, the response should be sent."""
 
     @property
-    def room_bytes(self) -> int:
-        """The number of bytes that may still be added. At zero or less, the response should be sent."""
-        return self._target_bytes - self.size_bytes
+    def size_bytes(self) -> int:
+        return self._target_bytes - self.room_bytes
 
     def add(self, item: FetchedPartition | ReplicaPush, data: bytes = b"") -> None:
         """Add one partition's item to the response.
 
         `data` holds whole batches as stored in the log. It is empty if only the high watermark has changed.
         """
-        header = item.SerializeToString()
-        self._pieces += field(_ITEMS, header, *field(_SLICE, data)) if data else field(_ITEMS, header)
-        self.size_bytes += len(header) + len(data)
+        header, data_bytes = item.SerializeToString(), len(data)
+        if data:
+            header += _SLICE + varint(data_bytes)
+        size_bytes = len(header) + data_bytes
+        self._pieces += _ITEM + varint(size_bytes) + header, data
+        self.room_bytes -= size_bytes
 
     def finish(self, tail: bytes = b"") -> Pieces:
         """Return the serialized response as a sequence of byte strings. Use a new builder for the next

@@ -8,6 +8,7 @@ lengths, which need no checksum because each has only one valid value.
 from __future__ import annotations
 
 import struct
+from functools import lru_cache
 from typing import NamedTuple
 
 from crc32c import crc32c
@@ -33,6 +34,8 @@ KNOWN_ATTRIBUTES = CODEC_MASK | TRANSACTIONAL | CONTROL
 
 # Each field's tag and value, in order; the first and the last value are lengths.
 _FRAME = struct.Struct("<BI BqBiBIBq BI BIBIBIBqBqBqBiBi BI BI")
+_FRAME_TAGS = struct.Struct(_FRAME.format.replace("I", "4x").replace("i", "4x").replace("q", "8x"))
+_FRAME_VALUES = struct.Struct(_FRAME.format.replace("B", "x"))
 _TAGS = (0x0A, 0x09, 0x15, 0x1D, 0x21, 0x2D, 0x35, 0x3D, 0x45, 0x49, 0x51, 0x59, 0x65, 0x6D, 0x75, 0x7A)
 _HEADER_VALUES = struct.Struct("<qiIq IIIqqqii I")  # fields 1-4, 6-13, 14
 _PRODUCED = struct.Struct("<IIIqqqii")  # fields 6-13
@@ -93,19 +96,26 @@ def unpack_header(buffer: Buffer, position: int = 0) -> FrameHeader:
     """
     if len(buffer) - position < FRAME_HEADER_BYTES:
         raise CorruptBatchError(f"the frame header is truncated: it needs {FRAME_HEADER_BYTES} bytes")
-    items = _FRAME.unpack_from(buffer, position)
-    if items[::2] != _TAGS:
+    if _FRAME_TAGS.unpack_from(buffer, position) != _TAGS:
         raise CorruptBatchError("these bytes are not a frame header")
-    batch_bytes, records_bytes = _from_padded_varint(items[1]), _from_padded_varint(items[-1])
+    batch_bytes, *values = _FRAME_VALUES.unpack_from(buffer, position)
+    values[-1] = _records_bytes(batch_bytes, values[-1])
+    header = FrameHeader._make(values)
+    _verify_header(header)
+    return header
+
+
+@lru_cache(maxsize=1024)  # Small batches have few sizes.
+def _records_bytes(padded_batch_bytes: int, padded_records_bytes: int) -> int:
+    """Check a frame's two lengths, and return the size of its records."""
+    batch_bytes, records_bytes = map(_from_padded_varint, (padded_batch_bytes, padded_records_bytes))
     if batch_bytes != records_bytes + _BATCH_OVERHEAD_BYTES:
         raise CorruptBatchError("the two lengths in the frame header contradict each other")
     if records_bytes > MAX_BATCH_BYTES - FRAME_HEADER_BYTES:
         raise CorruptBatchError(
             f"the frame claims {records_bytes} bytes of records, which exceeds the maximum batch size"
         )
-    header = FrameHeader._make((*items[3:-1:2], records_bytes))
-    _verify_header(header)
-    return header
+    return records_bytes
 
 
 def pack_header(header: FrameHeader) -> bytes:

@@ -141,6 +141,10 @@ class LogDirectory:
         self._failed = self._failed or f"{what} {self.path} failed: {error.strerror or error}"
         return self.state != before
 
+    def has_room(self, topic_min_free_bytes: int) -> bool:
+        """Return whether `check_appendable` accepts even a write that may not use the reserve."""
+        return not (self._failed or self._stalled or self._full) and self._free_now >= topic_min_free_bytes
+
     def check_appendable(self, topic_min_free_bytes: int = -1, reserve: Reserve = Reserve.NONE) -> None:
         """Raise DiskFullError, DiskStalledError or StorageFailedError if appends are not allowed now.
 

@@ -228,7 +228,8 @@ class Flusher:
         """
         if not self._failed:
             self._waiting[log] = unhurried and self._waiting.get(log, True)
-            self._arm()
+            if not self._armed:
+                self._arm()
 
     def wrote_behind(self, log: FlushedLog, size: int) -> None:
         """Count an append of `size` bytes to a `durability=os` log, and flush if enough bytes have
@@ -299,14 +300,20 @@ class Flusher:
         if not captured:
             self._notify_settled()
             return
-        files = list(dict.fromkeys(file for _, target in captured for file in target.files))
-        directories = dict.fromkeys(path for _, target in captured for path in target.directories)
-        directories, self._new_names = {**self._new_names, **directories}, {}
-        versions = [_version(file) for file in files]
+        versions: dict[CachedFile, int] = {}
+        directories, self._new_names = self._new_names, {}
+        unread: list[Unread] = []
+        lost_unsynced = False
+        for _, target in captured:
+            for file in target.files:
+                assert isinstance(file, CachedFile), "logs open their files through the cache"
+                versions[file] = file.version
+                lost_unsynced |= file.lost_unsynced
+            if target.directories:
+                directories |= dict.fromkeys(target.directories)
+            unread += target.unread
         self._began_at = self._loop.time()
-        lost_unsynced = any(file.lost_unsynced for file, _ in versions)
-        unread = [each for _, target in captured for each in target.unread]
-        flush = Flush(files, list(directories), whole_file_system=lost_unsynced, unread=unread)
+        flush = Flush(list(versions), list(directories), whole_file_system=lost_unsynced, unread=unread)
         self._alarm.restart(self._stall_s)
         self._carry_out(flush, partial(self._finish, captured, versions))
 
@@ -363,7 +370,7 @@ class Flusher:
     def _finish(
         self,
         captured: list[_Captured],
-        versions: list[tuple[CachedFile, int]],
+        versions: dict[CachedFile, int],
         flush: asyncio.Future[None],
     ) -> None:
         self._alarm.pause()
@@ -378,17 +385,25 @@ class Flusher:
             self._late = False
             self._observer.flush_answered(self)
         self.backlog.end()
-        for file, version in versions:
+        for file, version in versions.items():
             file.mark_synced(version)
-        for log, target in captured:
-            _publish(log, target.end_offset)
-            if log.needs_flush and log not in self._forgotten:
-                self._waiting[log] = False
+        self._publish(captured)
         self._notify_flush_ended()
         if self._waiting:
             self._arm()
         else:
             self._notify_settled()
+
+    def _publish(self, captured: list[_Captured]) -> None:
+        for log, target in captured:
+            try:
+                log.flushed(target.end_offset)
+                log.owner.log_advanced()
+            except Exception:
+                # An error in one partition must not keep the others from learning that their data is durable.
+                _logger.exception("the flush succeeded, but updating %r afterwards failed", log)
+            if log.needs_flush and log not in self._forgotten:
+                self._waiting[log] = False
 
     def _record_duration(self) -> None:
         now_s = self._loop.time()
@@ -432,17 +447,3 @@ def _wake(waiting: asyncio.Future[None]) -> None:
 
 def ignore_flush_time(_seconds: float) -> None:
     """The default `on_flush`, which does nothing."""
-
-
-def _version(file: DiskFile) -> tuple[CachedFile, int]:
-    assert isinstance(file, CachedFile), "logs open their files through the cache"
-    return file, file.version
-
-
-def _publish(log: FlushedLog, end_offset: int) -> None:
-    try:
-        log.flushed(end_offset)
-        log.owner.log_advanced()
-    except Exception:
-        # An error in one partition must not keep the others from learning that their data is durable.
-        _logger.exception("the flush succeeded, but updating %r afterwards failed", log)

@@ -58,6 +58,8 @@ class AbortedIndex:
 
     def overlapping(self, from_offset: int, to_offset: int) -> AbortedRanges:
         """Return the aborted transactions that overlap the offsets from `from_offset` to `to_offset` - 1."""
+        if not self._values:
+            return ()
         found = []
         for entry in self.since(from_offset):
             if entry.first_offset < to_offset:

@@ -37,20 +37,24 @@ class RecentFrames:
             _, (oldest, _) = self._frames.popitem(last=False)
             self._size -= len(oldest) + ENTRY_BYTES
 
-    def get(self, segment: Segment, position: int, *, max_bytes: int, end_offset: int) -> tuple[bytes, int]:
+    def get(
+        self, segment: Segment, position: int, *, max_bytes: int, end_offset: int
+    ) -> tuple[bytes, int] | None:
         """Return the cached batches from byte `position` of the segment on, and the offset that follows them.
 
-        The bytes are empty if nothing is cached there. The batches end at or below `end_offset`, and exceed
+        Returns None if nothing is cached there. The batches end at or below `end_offset`, and exceed
         `max_bytes` only if the first one does.
         """
-        frames: list[bytes] = []
-        size = next_offset = 0
+        first = self._frames.get((segment, position))
+        if first is None or first[1] > end_offset:
+            return None
+        if first[1] == end_offset or len(first[0]) >= LARGE_BYTES:
+            return first
+        frames, size, next_offset = [first[0]], len(first[0]), first[1]
         while (entry := self._frames.get((segment, position + size))) and entry[1] <= end_offset:
-            frame = entry[0]
-            if frames and (size + len(frame) > max_bytes or len(frame) >= LARGE_BYTES):
+            frame_bytes = len(entry[0])
+            if size + frame_bytes > max_bytes or frame_bytes >= LARGE_BYTES:
                 break
-            frames.append(frame)
-            size, next_offset = size + len(frame), entry[1]
-            if len(frame) >= LARGE_BYTES:
-                break
+            frames.append(entry[0])
+            size, next_offset = size + frame_bytes, entry[1]
         return b"".join(frames), next_offset

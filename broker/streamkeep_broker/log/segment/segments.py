@@ -167,7 +167,7 @@ class Segments:
             settings,
             frame_bytes=size,
             timestamp_ms=pushed.largest_timestamp_ms,
-            last_offset_delta=pushed.headers[-1].next_offset - 1 - active.next_offset,
+            last_offset_delta=pushed.next_offset - 1 - active.next_offset,
         )
 
     def count_fitting(self, settings: TopicSettings, headers: Sequence[FrameHeader], first: int) -> int:
@@ -336,6 +336,12 @@ class Segments:
         `is_read` says whether consumers may read this replica. If not, the result also names a byte range to
         evict from the page cache.
         """
+        active, unread = self.active, () if is_read else take_unread(self.active)
+        has_only_records = not (
+            self._unsealed or self.unsynced or self._committing_files or self.names_unsynced
+        )
+        if has_only_records and active.base_offset <= flushed_end_offset < active.next_offset:
+            return FlushTarget((active.file,), (), active.next_offset, unread)
         # If the previous flush finished a rolled segment, first record on disk that the segment is complete.
         if self._sealable is not None and self._sealable in self._unsealed:
             seal(self._disk, self._sealable)
@@ -350,7 +356,6 @@ class Segments:
         directories = (self._directory,) if self.names_unsynced else ()
         self.names_unsynced = False
         dirty = self._dirty_files(flushed_end_offset, end_offset)
-        unread = () if is_read else take_unread(self.active)
         return FlushTarget((*dirty, *self._committing_files), directories, end_offset, unread)
 
     def end_commit(self) -> None:
@@ -358,9 +363,8 @@ class Segments:
         self._sealable, self._committing = self._committing, None
         self._was_committed = True
         self._ended_commits = self._begun_commits
-        for file in self._committing_files:
-            file.close()
-        self._committing_files = []
+        while self._committing_files:
+            self._committing_files.pop().close()
 
     def _dirty_files(self, flushed_end_offset: int, end_offset: int) -> list[DiskFile]:
         dirty = []

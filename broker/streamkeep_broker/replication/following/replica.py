@@ -245,7 +245,7 @@ class FollowingReplica:
         subscription.
         """
         state, partition = self._state, self.partition
-        if partition.leads or not state.takes(push.subscription, partition.leader_epoch):
+        if partition.leadership is not None or not state.takes(push.subscription, partition.leader_epoch):
             return
         if push.HasField("end"):
             self._end(push)
@@ -294,8 +294,9 @@ class FollowingReplica:
         )
         self._last_error_type = None
         self._logs.request_flush(log, unhurried=self._state.lane is Lane.CATCH_UP)
-        self._observer.followed(len(frames))
-        self._unacknowledged_bytes += len(frames)
+        size_bytes = len(frames)
+        self._observer.followed(size_bytes)
+        self._unacknowledged_bytes += size_bytes
         if log.settings.durability == "os" or self._unacknowledged_bytes >= EARLY_ACK_BYTES:
             self._moved()
         elif self._stream is not None:

@@ -110,6 +110,7 @@ class FollowState:
         """Whether replication stopped because of a local disk error, so that a retry must check the disk."""
         self._refused = Backoff(REFUSED, rng)
         self._disk = Backoff(DISK, rng)
+        self._has_backed_off = False
 
     # --- choosing a leader ---
 
@@ -155,7 +156,8 @@ class FollowState:
         """
         assert self.subscription
         self.phase = Phase.FOLLOWING
-        if frames:
+        if frames and self._has_backed_off:
+            self._has_backed_off = False
             self._refused.reset()
             self._disk.reset()
 
@@ -219,7 +221,7 @@ class FollowState:
 
     def _break(self, reason: StreamkeepError, backoff: Backoff) -> Wait:
         self._wait_for_stream()
-        self.phase = Phase.BROKEN
+        self.phase, self._has_backed_off = Phase.BROKEN, True
         return Wait(backoff.next_wait_s(), reason)
 
     def _wait_for_stream(self) -> Join | None:

@@ -151,8 +151,9 @@ class FollowerStream:
 
     def moved(self, subscriber: Subscriber) -> None:
         """Schedule an acknowledgement that sends the replica's current offsets to the leader."""
+        if not self._moved:  # otherwise the writer has been woken
+            self._to_write.set()
         self._moved[subscriber] = None
-        self._to_write.set()
 
     def wrote(self, subscriber: Subscriber) -> None:
         """Record that the replica has appended records that it has not flushed yet."""
@@ -227,7 +228,7 @@ class FollowerStream:
                 subscriber = self._subscribed.get(push.subscription)
                 if subscriber is not None:  # otherwise the push was in flight when the subscription ended
                     subscriber.take(push)
-                if push.end.error.code == STALE_BROKER_EPOCH:
+                if push.HasField("end") and push.end.error.code == STALE_BROKER_EPOCH:
                     self._check_epoch(hello)
             if response.HasField("closing"):
                 raise from_proto(response.closing.error)

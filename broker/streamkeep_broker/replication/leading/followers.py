@@ -46,8 +46,12 @@ class Subscription(Protocol):
         """Called when the leader's log has grown."""
         ...
 
+    def watermark_moved(self) -> None:
+        """Called when the high watermark has moved, which the follower may learn with its next batches."""
+        ...
+
     def moved(self) -> None:
-        """Called when the follower needs an update other than records, such as a new high watermark."""
+        """Called when the follower needs an update without delay, such as a new log start or a probe."""
         ...
 
     def ended(self, error: StreamkeepError) -> None:
@@ -74,6 +78,8 @@ class Followers:
         """The live replicas, the leader among them, whose log directories are reported to be full."""
         self._progress: dict[int, FollowerProgress] = {}
         self._subscriptions: dict[int, Subscription] = {}
+        self.subscriptions = self._subscriptions.values()
+        """A view of the current subscriptions."""
 
     def __iter__(self) -> Iterator[Subscription]:
         return iter(self._subscriptions.values())
@@ -175,8 +181,9 @@ class Followers:
 
     def end_all(self, error: StreamkeepError) -> None:
         """Remove every follower's subscription, and notify each of `error`."""
-        subscriptions, self._subscriptions = self._subscriptions, {}
-        for subscription in subscriptions.values():
+        subscriptions = list(self.subscriptions)
+        self._subscriptions.clear()
+        for subscription in subscriptions:
             subscription.ended(error)
 
     # --- compaction ---

@@ -1,7 +1,8 @@
 """A leader's state for one leader epoch: pending appends, followers, the ISR and the high watermark.
 
-It applies the rules of the modules `in_sync` and `isr_changes` to the leader's log. Acknowledgements that
-arrive after the epoch has ended are ignored. This module knows nothing of streams or readers.
+It applies the rules of the modules `in_sync` and `isr_changes` to the leader's log, at the times that
+`commit_cycle` chooses. Acknowledgements that arrive after the epoch has ended are ignored. This module knows
+nothing of streams or readers.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import Appended, PartitionLog
 from streamkeep_broker.log.producers.producer_states import Duplicate
 from streamkeep_broker.mirroring.state import ReadOnly
+from streamkeep_broker.replication.leading.commit_cycle import CommitCycle
 from streamkeep_broker.replication.leading.deletions import Deletions, PendingDeletion
 from streamkeep_broker.replication.leading.followers import Followers, Subscription
 from streamkeep_broker.replication.leading.in_sync import least_acknowledged_end
@@ -81,6 +83,14 @@ class Leadership:
     join the ISR.
     """
 
+    read_only: ReadOnly | None = None
+    """The state for rejecting writes while the topic is read-only, or None if it is writable.
+
+    Retries of batches that were produced before the topic became read-only are still acknowledged.
+    """
+    has_read_replicas = False
+    """Whether a consumer was redirected to a follower, which then needs each high watermark at once."""
+
     def __init__(
         self,
         image: PartitionImage,
@@ -88,6 +98,7 @@ class Leadership:
         *,
         log: PartitionLog,
         logs: LogManager,
+        cycle: CommitCycle,
         clock: Clock,
         replica_lag_s: float,
         on_watermark: Callable[[], None],
@@ -95,14 +106,10 @@ class Leadership:
     ) -> None:
         self.leader_epoch = image.leader_epoch
         self.epoch_start_offset = log.log_end_offset
-        self.read_only: ReadOnly | None = None
-        """The state for rejecting writes while the topic is read-only, or None if it is writable.
-
-        Retries of batches that were produced before the topic became read-only are still acknowledged.
-        """
         self._image = image
         self._log = log
         self._logs = logs
+        self._cycle = cycle
         self._clock = clock
         self._replica_lag_s = replica_lag_s
         self._on_watermark = on_watermark
@@ -118,6 +125,9 @@ class Leadership:
         self._isr = IsrChanges(image.leader, image.isr, image.partition_epoch)
         self._followers = Followers(image.leader, since_s=clock.monotonic())
         self._followers.update(_directories(image), brokers)
+        self.subscriptions = self._followers.subscriptions
+        self._ends: dict[int, int] = {}
+        """The offset up to which each replica has stored the log as durably as the topic requires."""
         log.leader_epochs.assign(self.leader_epoch, self.epoch_start_offset)
         logs.request_flush(log)
 
@@ -164,6 +174,7 @@ class Leadership:
 
     def end(self, error: StreamkeepError) -> None:
         """Stop leading, and fail all pending requests and follower subscriptions with `error`."""
+        self._cycle.ended(self)
         self._waiters.fail(error)
         self._deletions.fail(error)
         self._followers.end_all(error)
@@ -183,16 +194,20 @@ class Leadership:
 
         The arguments are those of `Partition.append`.
         """
-        needed_end = 0
         try:
-            needed_end = self._append(batch, payload, pending, converted, is_own=is_own)
-        except DuplicateSequenceError as error:
-            # The client treats a duplicate as stored, so it must be replicated before the response. The
-            # original batch is no longer known, so wait for the whole log.
-            pending.refuse(error)
-            needed_end = self._log.log_end_offset
+            duplicate = self._find_duplicate(batch, payload, converted, is_own=is_own)
+            stored = duplicate or self._write(batch, payload, is_own=is_own)
         except StreamkeepError as error:
             pending.refuse(error)
+            # The client treats a duplicate as stored, so it must be replicated before the response. The
+            # original batch is no longer known, so wait for the whole log.
+            needed_end = self._log.log_end_offset if isinstance(error, DuplicateSequenceError) else 0
+        else:
+            pending.base_offset, needed_end, pending.append_time_ms = stored
+            if duplicate is None and self._failure is None:
+                self._waiters.add(pending, needed_end)
+                self._cycle.appended(self)
+                return
         if self._failure is not None and needed_end > self._log.high_watermark:
             pending.refuse(self._failure)
             needed_end = 0
@@ -201,42 +216,41 @@ class Leadership:
     def wait(self, pending: PendingAppend, needed_end: int) -> None:
         """Complete `pending` after all earlier appends, once the high watermark reaches `needed_end`."""
         self._waiters.add(pending, needed_end)
-        self.advance()
+        self.answer_producers()
 
-    def _append(
-        self,
-        batch: RecordBatch,
-        payload: bytes,
-        pending: PendingAppend,
-        converted: ConvertedRecords | None,
-        *,
-        is_own: bool,
-    ) -> int:
-        """Append a batch, and return the offset that the high watermark must reach to acknowledge it."""
+    def _find_duplicate(
+        self, batch: RecordBatch, payload: bytes, converted: ConvertedRecords | None, *, is_own: bool
+    ) -> Duplicate | None:
+        """Check that the batch may be stored. Return its original offsets if it has been, or else None."""
         self._check_enough_replicas()
-        log = self._log
-        now_ms = self._clock.now_ms()
-        stored: Appended | Duplicate | None = None
-        if not is_own:
-            if self.read_only is not None:
-                stored = self._find_retried(batch, converted, self.read_only)
+        if is_own:
+            return None
+        if self.read_only is not None:
+            return self._find_retried(batch, converted, self.read_only)
+        settings, now_ms = self._log.settings, self._clock.now_ms()
+        try:
+            if converted is None:
+                check_produced_batch(batch, payload, settings=settings, now_ms=now_ms)
             else:
-                stored = self._check_produced(batch, payload, converted, now_ms=now_ms)
-        if stored is None:
-            if not is_own:
-                self._check_room()
-            if log.settings.timestamp_type != "append":  # the append time is then used only for expiry
-                now_ms = self._logs.retention_clock.stamp_ms()
-            stored = self._logs.append(
-                log, batch, payload, leader_epoch=self.leader_epoch, now_ms=now_ms, uses_reserve=is_own
-            )
-            # Notify the followers before flushing locally, because their flushes can only start later.
-            for subscription in self._followers:
-                subscription.appended()
-            self._logs.request_flush(log)
-        pending.base_offset = stored.base_offset
-        pending.append_time_ms = stored.append_time_ms
-        return stored.next_offset
+                check_converted_batch(batch, converted, settings=settings, now_ms=now_ms)
+        except (BatchTooLargeError, InvalidTimestampError, MissingKeyError):
+            # Limits change and time passes, so a retry of a stored batch may fail these checks. It is still a
+            # duplicate.
+            if self._find_stored(batch, converted) is None:
+                raise
+        return self._find_stored(batch, converted)
+
+    def _write(self, batch: RecordBatch, payload: bytes, *, is_own: bool) -> Appended:
+        if self._followers.full and not is_own:
+            self._check_room()
+        if self._rest is not None:
+            self._wake()
+        log = self._log
+        # Unless consumers see the append time, it is used only for expiry.
+        now_ms = self._clock.now_ms() if log.settings.timestamp_type == "append" else self._cycle.stamp_ms()
+        return self._logs.append(
+            log, batch, payload, leader_epoch=self.leader_epoch, now_ms=now_ms, uses_reserve=is_own
+        )
 
     def append_frames(self, frames: bytes) -> None:
         """Append serialized batches (frames) that already have their offsets and this leader epoch.
@@ -255,9 +269,7 @@ class Leadership:
                 log, frames, previous_end_offset=log.log_end_offset, leader_epoch=self.leader_epoch
             )
         finally:  # a failed write may have left the first frames in the log
-            for subscription in self._followers:
-                subscription.appended()
-            self._logs.request_flush(log)
+            self._cycle.appended(self)
 
     def wait_for_log_end(self, pending: PendingAppend) -> None:
         """Complete `pending` once everything that is now in the log is replicated.
@@ -291,22 +303,6 @@ class Leadership:
             raise read_only_error(self._log.topic, read_only.record)
         return stored
 
-    def _check_produced(
-        self, batch: RecordBatch, payload: bytes, converted: ConvertedRecords | None, *, now_ms: int
-    ) -> Duplicate | None:
-        """Validate a producer's batch. Return its original offsets if it is a duplicate, or else None."""
-        try:
-            if converted is None:
-                check_produced_batch(batch, payload, settings=self._log.settings, now_ms=now_ms)
-            else:
-                check_converted_batch(batch, converted, settings=self._log.settings, now_ms=now_ms)
-        except (BatchTooLargeError, InvalidTimestampError, MissingKeyError):
-            # Limits change and time passes, so a retry of a stored batch may fail these checks. It is still a
-            # duplicate.
-            if self._find_stored(batch, converted) is None:
-                raise
-        return self._find_stored(batch, converted)
-
     def _find_stored(self, batch: RecordBatch, converted: ConvertedRecords | None) -> Duplicate | None:
         """Return the original offsets if the batch is a duplicate of a stored one, and otherwise None.
 
@@ -325,35 +321,61 @@ class Leadership:
             batch.producer_id, batch.producer_epoch, batch.base_sequence, batch.record_count, client_epoch
         )
 
+    # --- the commit cycle ---
+
+    def request_flush(self) -> None:
+        """Add the log to its disk's next flush."""
+        self._logs.request_flush(self._log)
+
+    def log_advanced(self) -> None:
+        """Record that the leader's log was flushed, or that its start has moved or become durable."""
+        if self._deletions or self._announced_log_start != self._log.log_start_offset:
+            self.advance()
+        else:
+            self._cycle.stored(self)
+
     def advance(self) -> None:
-        """Advance the high watermark, complete the appends that it has reached, and notify readers."""
-        if self._rest is not None and self._rest[0] != self._log.log_end_offset:
-            self._wake()
-        moved = self._raise_watermark() or self._announced_log_start != self._log.log_start_offset
-        self._announced_log_start = self._log.log_start_offset
-        self._waiters.release(self._log.high_watermark, self._log.log_start_offset)
-        if moved:
+        """Commit what a change of the ISR, the followers, the settings or the log start allows, at once."""
+        self._ends = self._followers.acknowledged_ends(self._log.settings.durability)
+        self._cycle.commit((self,))
+        if self._announced_log_start != self._log.log_start_offset:
+            self._announced_log_start = self._log.log_start_offset
             self.notify_followers()
             self._on_watermark()
         if self._deletions:
             self._release_deletions()
 
-    def _raise_watermark(self) -> bool:
-        log, isr = self._log, self._isr
-        isr.end_hold(self._clock.monotonic())
-        own_end = log.acknowledged_end
+    def raise_watermark(self) -> bool:
+        """Move the high watermark as far as the in-sync replicas allow, and return whether it moved."""
+        log, isr, ends = self._log, self._isr, self._ends
+        own_end = ends[self._image.leader] = log.acknowledged_end
         if own_end <= log.high_watermark:
             return False
-        ends = self._followers.acknowledged_ends(log.settings.durability)
-        ends[self._image.leader] = own_end
-        end = least_acknowledged_end(
-            ends, committed=isr.committed, additions=isr.awaited, required=self._required
-        )
+        if additions := isr.awaited:
+            isr.end_hold(self._clock.monotonic())
+            additions = isr.awaited
+        required = self._image.required_isr(log.settings.min_insync_replicas)
+        end = least_acknowledged_end(ends, committed=isr.committed, additions=additions, required=required)
         return end is not None and end > log.high_watermark and log.advance_high_watermark(end)
 
+    def answer_producers(self) -> None:
+        """Complete the appends that the high watermark has passed."""
+        self._waiters.release(self._log.high_watermark, self._log.log_start_offset)
+
+    def notify_readers(self) -> None:
+        """Tell consumers and followers that the high watermark has moved."""
+        self._on_watermark()
+        # At min ISR, a follower that succeeds this leader could not advance its high watermark by itself.
+        is_urgent = self.has_read_replicas or len(self._isr.committed) <= self._required
+        for subscription in self.subscriptions:
+            if is_urgent:
+                subscription.moved()
+            else:
+                subscription.watermark_moved()
+
     def notify_followers(self) -> None:
-        """Notify followers that the high watermark or the log start has moved."""
-        for subscription in self._followers:
+        """Send followers the log start and the other state that accompanies records, without delay."""
+        for subscription in self.subscriptions:
             subscription.moved()
 
     # --- deleting ---
@@ -422,7 +444,8 @@ class Leadership:
             leader_end=log.log_end_offset,
             now_s=self._clock.monotonic(),
         )
-        self._acknowledged(subscription)
+        self.acknowledge(subscription, log_end_offset, flushed_end_offset)
+        self.advance()
 
     def acknowledge(
         self,
@@ -431,14 +454,22 @@ class Leadership:
         flushed_end_offset: int,
         log_start_offset: int = 0,
     ) -> None:
-        """Record the offsets that a follower has acknowledged, and advance the high watermark if possible.
+        """Record the offsets that a follower has acknowledged.
 
         An acknowledgement is ignored if the follower has since opened a newer subscription.
         """
         progress = self._followers.progress_of(subscription)
-        if progress is not None:
-            progress.acknowledge(log_end_offset, flushed_end_offset, log_start_offset)
-            self._acknowledged(subscription)
+        if progress is None:
+            return
+        log, follower_id = self._log, subscription.follower_id
+        progress.acknowledge(log_end_offset, flushed_end_offset, log_start_offset)
+        end = self._ends[follower_id] = progress.acknowledged_end(log.settings.durability)
+        progress.note_caught_up(end, leader_end=log.log_end_offset, now_s=self._clock.monotonic())
+        self._cycle.stored(self)
+        if self._deletions:
+            self._release_deletions()
+        if follower_id not in self._isr.committed:
+            self._propose_additions()
 
     def lacks_tombstones(self, follower_id: int, *, log_end_offset: int, last_epoch: int) -> bool:
         """Return whether the follower has missed tombstones that compaction has since dropped.
@@ -463,15 +494,6 @@ class Leadership:
     def remove_follower(self, subscription: Subscription) -> None:
         """Remove a subscription, keeping the follower's progress."""
         self._followers.remove(subscription)
-
-    def _acknowledged(self, subscription: Subscription) -> None:
-        progress = self._followers.progress_of(subscription)
-        assert progress is not None
-        end = progress.acknowledged_end(self._log.settings.durability)
-        progress.note_caught_up(end, leader_end=self._log.log_end_offset, now_s=self._clock.monotonic())
-        self.advance()
-        if subscription.follower_id not in self._isr.committed:
-            self._propose_additions()
 
     # --- confirming the leadership ---
 
@@ -612,7 +634,7 @@ class Leadership:
 
     def _check_enough_replicas(self) -> None:
         """Raise NotEnoughReplicasError below min ISR, or DiskFullError if full disks are a cause of that."""
-        if not self._lacks_replicas():
+        if len(self._isr.committed) >= self._image.required_isr(self._log.settings.min_insync_replicas):
             return
         if lacking := [each for each in self._followers.full if each not in self._isr.committed]:
             raise DiskFullError(f"{self._describe_full(lacking)}, and {self._describe_isr_shortage()}")

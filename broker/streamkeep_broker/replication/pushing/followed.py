@@ -48,6 +48,8 @@ class Stream(Protocol):
 
     def appended(self, subscription_id: int) -> None: ...
 
+    def watermark_moved(self, subscription_id: int) -> None: ...
+
     def moved(self, subscription_id: int) -> None: ...
 
     def end(self, subscription_id: int, end: FollowEnd) -> None: ...
@@ -125,6 +127,9 @@ class FollowedPartition:
 
     def appended(self) -> None:
         self._stream.appended(self._id)
+
+    def watermark_moved(self) -> None:
+        self._stream.watermark_moved(self._id)
 
     def moved(self) -> None:
         self._stream.moved(self._id)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from heapq import heappop, heappush
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from streamkeep_broker.streaming.subscription_queue import StreamSubscription, SubscriptionQueue
 from streamkeep_common.errors import InvalidRequestError
@@ -88,11 +88,8 @@ class Source(Protocol):
 S = TypeVar("S", bound=Source)
 
 
-class _InFlight(NamedTuple):
-    """The end offset and size of data sent to a follower, kept until the follower has flushed it."""
-
-    end_offset: int
-    size_bytes: int
+_InFlight = tuple[int, int]
+"""The end offset and size of data sent to a follower, kept until the follower has flushed it."""
 
 
 class PushSubscription(StreamSubscription, Generic[S]):
@@ -148,6 +145,11 @@ class PushSubscription(StreamSubscription, Generic[S]):
             and self.unflushed_bytes < UNFLUSHED_BYTES
             and self.throttled_until_s is None
         )
+
+    @property
+    def first_unacknowledged_end(self) -> int:
+        """The end offset of the oldest data that the follower has not acknowledged. There must be some."""
+        return self.pushed[0][0]
 
     @property
     def chunk_bytes(self) -> int:
@@ -247,22 +249,41 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
             return heappop(self._others)[2]
         return self._awaited.popleft() if self._awaited and self._has_room else None
 
+    def may_skip_queue(self, subscription: PushSubscription[S]) -> bool:
+        """Return whether a partition's new batches may be sent without a turn in the queue.
+
+        They may if nothing waits there and flow control has room to spare. Rate limits are not considered.
+        """
+        return (
+            not (self._awaited or self._others)
+            and self._unacknowledged_bytes < self._window_bytes - self._share_bytes
+            and subscription.unacknowledged_bytes < subscription.share_bytes
+            and subscription.unflushed_bytes < UNFLUSHED_BYTES
+        )
+
     def sent(
         self, subscription: PushSubscription[S], size_bytes: int, next_offset: int, *, now_s: float
     ) -> None:
-        """Record that `size_bytes` of batches up to `next_offset` were sent, with the high watermark."""
+        """Record that a turn in the queue has sent `size_bytes` of batches, up to `next_offset`."""
+        self.sent_unqueued(subscription, size_bytes, next_offset, now_s=now_s)
+        self._throttle(subscription, size_bytes, now_s)
+        self.offer(subscription)
+
+    def sent_unqueued(
+        self, subscription: PushSubscription[S], size_bytes: int, next_offset: int, *, now_s: float
+    ) -> None:
+        """Count batches against the flow control window. The high watermark was sent with them."""
         assert next_offset > subscription.next_offset
         if not subscription.pushed:
             subscription.heard_s = now_s
-        subscription.pushed.append(_InFlight(next_offset, size_bytes))
+        subscription.pushed.append((next_offset, size_bytes))
         subscription.next_offset = next_offset
         subscription.unacknowledged_bytes += size_bytes
         self._unacknowledged_bytes += size_bytes
         if subscription.unacknowledged_bytes >= subscription.share_bytes:
             self._used_up[subscription.id] = subscription
-        self._throttle(subscription, size_bytes, now_s)
-        self.watermark_sent(subscription)
-        self.offer(subscription)
+        if self._watermark_updates:
+            self.watermark_sent(subscription)
 
     def acknowledged(
         self,
@@ -280,19 +301,25 @@ class PushSession(SubscriptionQueue[PushSubscription[S]]):
             raise InvalidRequestError(
                 f"acknowledged offset {log_end_offset} is past the pushed end {subscription.next_offset}"
             )
-        pushed = subscription.pushed
-        while pushed and pushed[0].end_offset <= log_end_offset:
-            size_bytes = pushed[0].size_bytes
-            subscription.logged.append(pushed.popleft())
-            subscription.unflushed_bytes += size_bytes
+        was_held_back = (
+            subscription.unacknowledged_bytes >= subscription.share_bytes
+            or subscription.unflushed_bytes >= UNFLUSHED_BYTES
+        )
+        pushed, logged = subscription.pushed, subscription.logged
+        while pushed and pushed[0][0] <= log_end_offset:
+            end_offset, size_bytes = chunk = pushed.popleft()
+            if logged or end_offset > flushed_end_offset:
+                logged.append(chunk)
+                subscription.unflushed_bytes += size_bytes
             subscription.unacknowledged_bytes -= size_bytes
             self._unacknowledged_bytes -= size_bytes
             subscription.heard_s = now_s
-        while subscription.logged and subscription.logged[0].end_offset <= flushed_end_offset:
-            subscription.unflushed_bytes -= subscription.logged.popleft().size_bytes
-        if subscription.unacknowledged_bytes < subscription.share_bytes:
-            self._used_up.pop(subscription.id, None)
-        self.offer(subscription)
+        while logged and logged[0][0] <= flushed_end_offset:
+            subscription.unflushed_bytes -= logged.popleft()[1]
+        if was_held_back:
+            if subscription.unacknowledged_bytes < subscription.share_bytes:
+                self._used_up.pop(subscription.id, None)
+            self.offer(subscription)
 
     def stuck(self, now_s: float) -> list[PushSubscription[S]]:
         """Return the subscriptions that have filled their share of the flow control window and are stuck.

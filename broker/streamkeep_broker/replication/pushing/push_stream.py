@@ -1,7 +1,9 @@
 """The leader's end of a replication stream: sends batches to a follower as they are appended.
 
-One task handles the follower's requests. A second task, the writer, reads the log and sends, in the order
-that `push_session` decides. An append wakes the writer, so new data leaves in the next event loop iteration.
+One task handles the follower's requests. A second task, the writer, sends. The commit cycle wakes it, and it
+copies new batches from memory. A partition that is further behind is read in the order that `push_session`
+decides.
+
 While the follower is still flushing a few small batches, further ones wait briefly for its acknowledgement
 and then share a message, as in Nagle's algorithm. A follower that stops reading blocks only its own stream.
 """
@@ -25,7 +27,12 @@ from streamkeep_broker.replication.pushing.followed import (
     read_from,
     restart,
 )
-from streamkeep_broker.replication.pushing.push_session import MAX_FOLLOWED, PushSession, PushSubscription
+from streamkeep_broker.replication.pushing.push_session import (
+    CHUNK_BYTES,
+    MAX_FOLLOWED,
+    PushSession,
+    PushSubscription,
+)
 from streamkeep_broker.replication.read_failures import read_failure
 from streamkeep_broker.streaming.limits import SLICES_AT_ONCE, STARTS_AT_ONCE
 from streamkeep_broker.streaming.slice_response import ResponseBuilder
@@ -50,8 +57,11 @@ from streamkeep_proto.v1.replication_pb2 import (
     ReplicateResponse,
 )
 
-WATERMARK_LINGER_S = 0.002
-"""How long a high watermark update waits for new batches, so that both can be sent in one message."""
+UPDATE_LINGER_S = 0.002
+"""How long an update that somebody is waiting for, such as a probe, waits to share a message with batches."""
+
+WATERMARK_LINGER_S = 0.05
+"""A high watermark that no consumer needs waits between one and two of these for its partition's batches."""
 
 BATCH_LINGER_S = 0.01
 """The longest time for which new batches wait for the follower to acknowledge earlier small batches."""
@@ -103,6 +113,11 @@ class PushStream:
         self._endings: dict[int, FollowEnd] = {}
         self._to_write = AutoResetEvent()
         self._endings_sent = AutoResetEvent()
+        self._grown: dict[int, None] = {}
+        """The subscriptions whose logs have grown since the last message."""
+        self._unsent_watermarks: dict[int, bool] = {}
+        """The subscriptions whose high watermark has moved, and whether it has lingered long enough."""
+        self._watermark_timer: asyncio.TimerHandle | None = None
         self._linger_timer: asyncio.TimerHandle | None = None
         self._watermarks_are_due = False
         self._reading = True
@@ -115,6 +130,8 @@ class PushStream:
             await run_halves(self._read(), self._write())
         finally:
             self._stop_lingering()
+            if self._watermark_timer is not None:
+                self._watermark_timer.cancel()
             for subscription in self._session.clear():
                 subscription.source.leadership.remove_follower(subscription.source)
 
@@ -126,20 +143,39 @@ class PushStream:
 
     def appended(self, subscription_id: int) -> None:
         """Schedule sending new records to the follower, because the partition's log has grown."""
-        subscription = self._session.get(subscription_id)
-        if subscription is not None:
-            self._session.offer(subscription)
+        if not self._grown:
             if self._session.is_trickling:
                 self._linger(BATCH_LINGER_S)
-            elif self._session.has_ready:
+            else:
                 self._to_write.set()
+        self._grown[subscription_id] = None
+
+    def watermark_moved(self, subscription_id: int) -> None:
+        """Schedule sending the partition's new high watermark, in case no batches will carry it soon."""
+        self._unsent_watermarks.setdefault(subscription_id, False)
+        if self._watermark_timer is None:
+            self._let_watermarks_linger()
+
+    def _let_watermarks_linger(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._watermark_timer = loop.call_later(WATERMARK_LINGER_S, self._watermarks_lingered)
+
+    def _watermarks_lingered(self) -> None:
+        unsent, self._unsent_watermarks, self._watermark_timer = self._unsent_watermarks, {}, None
+        for subscription_id, has_lingered in unsent.items():
+            if has_lingered:
+                self.moved(subscription_id)
+            else:
+                self._unsent_watermarks[subscription_id] = True
+        if self._unsent_watermarks:
+            self._let_watermarks_linger()
 
     def moved(self, subscription_id: int) -> None:
-        """Schedule sending the partition's new high watermark or log start offset to the follower."""
+        """Schedule sending the partition's high watermark, log start and latest probe to the follower."""
         subscription = self._session.get(subscription_id)
         if subscription is not None:
             self._session.moved(subscription)
-            self._linger(BATCH_LINGER_S if self._session.is_trickling else WATERMARK_LINGER_S)
+            self._linger(BATCH_LINGER_S if self._session.is_trickling else UPDATE_LINGER_S)
 
     def _linger(self, delay_s: float) -> None:
         """Set a timer to send the pending batches and high watermarks to the follower after `delay_s`.
@@ -199,7 +235,7 @@ class PushStream:
             raise RpcError(Status.INVALID_ARGUMENT, str(error)) from None
         for stop in request.stop:
             self._stop(stop)
-        if self._session.has_ready:
+        if self._grown or self._session.has_ready:
             self._to_write.set()
 
     async def _start(self, start: FollowStart) -> None:
@@ -252,13 +288,12 @@ class PushStream:
         subscription = self._session.get(ack.subscription)
         if subscription is None:
             return  # the subscription ended while this acknowledgement was in flight
-        if not 0 <= ack.flushed_end_offset <= ack.log_end_offset:
+        log_end, flushed_end = ack.log_end_offset, ack.flushed_end_offset
+        if not 0 <= flushed_end <= log_end:
             raise InvalidRequestError("the flushed end offset must be between 0 and the log end offset")
-        self._session.acknowledged(subscription, ack.log_end_offset, ack.flushed_end_offset, now_s=now_s)
+        self._session.acknowledged(subscription, log_end, flushed_end, now_s=now_s)
         followed = subscription.source
-        followed.leadership.acknowledge(
-            followed, ack.log_end_offset, ack.flushed_end_offset, ack.log_start_offset
-        )
+        followed.leadership.acknowledge(followed, log_end, flushed_end, ack.log_start_offset)
         if ack.probe:
             followed.leadership.probes.echoed(followed.follower_id, ack.probe)
 
@@ -282,6 +317,8 @@ class PushStream:
             response = ResponseBuilder()
             if self._endings:
                 self._add_endings(response)
+            if self._grown:
+                self._add_new_frames(response, now_s)
             if self._session.has_ready:
                 await self._add_frames(response)
             if self._watermarks_are_due or response.size_bytes:
@@ -312,12 +349,35 @@ class PushStream:
             return
         self._next_check_at = now_s + REPLICA_HEARTBEAT_S
         for subscription in self._session.stuck(now_s):
-            if subscription.source.bytes_after(subscription.pushed[0].end_offset) >= CAUGHT_UP_BYTES:
+            if subscription.source.bytes_after(subscription.first_unacknowledged_end) >= CAUGHT_UP_BYTES:
                 self.end(subscription.id, FollowEnd(behind=True))
 
     def _add_endings(self, response: ResponseBuilder) -> None:
         for subscription_id in list(islice(self._endings, ENDINGS_PER_RESPONSE)):
             response.add(ReplicaPush(subscription=subscription_id, end=self._endings.pop(subscription_id)))
+
+    def _add_new_frames(self, response: ResponseBuilder, now_s: float) -> None:
+        """Add the batches that were just appended, from memory. A partition that must wait is queued."""
+        session, is_live, sent_bytes = self._session, not self._hello.catch_up, 0
+        grown, self._grown = self._grown, {}
+        for subscription_id in grown:
+            if (subscription := session.get(subscription_id)) is None:
+                continue
+            log, cursor, recent = subscription.source.log, subscription.source.cursor, None
+            if is_live and response.room_bytes > 0 and session.may_skip_queue(subscription):
+                max_bytes = min(response.room_bytes, CHUNK_BYTES)
+                recent = log.read_recent(subscription.next_offset, max_bytes, log.log_end_offset, cursor)
+            if recent is not None:
+                data, next_offset = recent
+                response.add(_header(subscription), data)
+                size_bytes = len(data)
+                session.sent_unqueued(subscription, size_bytes, next_offset, now_s=now_s)
+                self._unsent_watermarks.pop(subscription_id, None)
+                sent_bytes += size_bytes
+            if subscription.next_offset < log.log_end_offset:
+                session.offer(subscription)
+        if sent_bytes:
+            self._observer.replicated(sent_bytes)
 
     async def _add_frames(self, response: ResponseBuilder) -> None:
         """Fill the response with batches from the partitions that have data to send."""
@@ -356,10 +416,7 @@ class PushStream:
             self.end(subscription.id, FollowEnd(caught_up=True))
 
     def _add_watermark_updates(self, response: ResponseBuilder) -> None:
-        """Add the high watermark updates that are not sent along with data.
-
-        Consumers that fetch from followers need them.
-        """
+        """Add the updates of the high watermark, log start and probe that are not sent along with data."""
         self._watermarks_are_due = False
         self._stop_lingering()
         for subscription in self._session.take_watermark_updates():

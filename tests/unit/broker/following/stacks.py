@@ -28,6 +28,7 @@ from streamkeep_proto.v1.replication_pb2 import FollowerHello
 from tests.sim.disk import SimDisk
 from tests.sim.simulation import Machine, Simulation
 from tests.support.broker.clients import make_batch
+from tests.support.broker.cycle import cycle_of
 from tests.unit.broker.replication.led import Pending
 
 CLUSTER_ID = "c" * 22
@@ -196,7 +197,12 @@ class Stack:
             log = self.logs.create(TOPIC_ID, "flights", number, directory_id, settings)
         log.settings = settings
         return Partition(
-            log, logs=self.logs, clock=self.machine.clock, broker_id=self.id, replica_lag_ms=3000
+            log,
+            logs=self.logs,
+            cycle=cycle_of(self.logs),
+            clock=self.machine.clock,
+            broker_id=self.id,
+            replica_lag_ms=3000,
         )
 
     def _hello(self, leader_id: int) -> FollowerHello | None:

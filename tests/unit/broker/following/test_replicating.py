@@ -22,12 +22,12 @@ async def test_what_is_produced_is_acknowledged_when_all_in_sync_have_it_on_disk
 
 
 @simulated
-async def test_followers_learn_the_watermark_at_once_when_all_is_idle(sim: Simulation) -> None:
+async def test_followers_learn_the_watermark_soon_when_no_batch_carries_it(sim: Simulation) -> None:
     brokers = Stacks(sim)
     await brokers.start()
     pending = brokers[1].produce(b"a")
     await brokers.until(lambda: pending.is_acknowledged)
-    await brokers.until(lambda: brokers[2].log.high_watermark == 1, within_s=0.1)
+    await brokers.until(lambda: brokers[2].log.high_watermark == 1, within_s=0.15)
 
 
 @simulated

@@ -8,6 +8,7 @@ from typing import Any, cast
 from streamkeep_broker.log.manager import LogManager
 from streamkeep_broker.log.partition_log import Appended, PartitionLog
 from streamkeep_broker.log.retention_clock import RetentionClock
+from streamkeep_broker.replication.leading.commit_cycle import CommitCycle
 from streamkeep_broker.replication.leading.leadership import Leadership
 from streamkeep_broker.replication.leading.pending_appends import PendingAppend
 from streamkeep_broker.replication.partition import Partition
@@ -80,6 +81,7 @@ class Follower:
         self.follower_id = follower_id
         self.broker_epoch = broker_epoch
         self.appends = 0
+        self.watermarks = 0
         self.moves = 0
         self.error: StreamkeepError | None = None
         self.is_replaced = False
@@ -89,6 +91,9 @@ class Follower:
 
     def moved(self) -> None:
         self.moves += 1
+
+    def watermark_moved(self) -> None:
+        self.watermarks += 1
 
     def ended(self, error: StreamkeepError) -> None:
         self.error = error
@@ -168,13 +173,14 @@ def brokers(
 class Led:
     """A partition of brokers 1, 2 and 3 as broker 1 has it."""
 
-    def __init__(self, **settings: Any) -> None:
+    def __init__(self, call_soon=lambda run: run(), **settings: Any) -> None:
         self.disk = make_disk()
         self.log = open_log(self.disk, **settings)
         self.clock = ManualClock()
         self.partition = Partition(
             self.log,
             logs=cast(LogManager, HandLogs(self.clock)),
+            cycle=CommitCycle(call_soon=call_soon, stamp_ms=self.clock.now_ms),
             clock=self.clock,
             broker_id=ME,
             replica_lag_ms=LAG_MS,

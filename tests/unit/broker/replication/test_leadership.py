@@ -170,7 +170,7 @@ def test_followers_are_woken_by_the_append_itself_and_told_of_the_watermark() ->
     assert (two.appends, two.moves) == (1, 0)
     world.flush()
     world.acknowledge(two, 1)
-    assert two.moves == 1
+    assert two.watermarks + two.moves == 1
 
 
 # --- min ISR ---

@@ -32,6 +32,7 @@ from streamkeep_proto.v1.replication_pb2 import (
 )
 from tests.sim.simulation import Simulation
 from tests.support.broker.clients import make_batch
+from tests.support.broker.cycle import cycle_of
 from tests.support.broker.host import TOPIC_ID, Host, create
 from tests.support.waiting import until
 from tests.unit.broker.replication.led import Pending, image
@@ -108,7 +109,12 @@ class Pushing:
         for number in range(partitions):
             log = create(self.logs, number, **settings)
             self.hosted.by_number[number] = Partition(
-                log, logs=self.logs, clock=self.machine.clock, broker_id=ONE, replica_lag_ms=3000
+                log,
+                logs=self.logs,
+                cycle=cycle_of(self.logs),
+                clock=self.machine.clock,
+                broker_id=ONE,
+                replica_lag_ms=3000,
             )
             self.apply(image(isr=(1, 2)), number)
 

@@ -234,9 +234,8 @@ async def test_small_compressed_batches_do_not_wait_behind_those_that_take_long(
     )
 
     def stream(takes_s: float) -> produce.ProduceStream:
-        def append(_request: object, _item: object, _pending: object) -> int:
+        def append(*_arguments: object) -> None:
             clock.now_s += takes_s
-            return 0
 
         made = produce.ProduceStream(service, mock.Mock())
         made._append = append  # type: ignore[method-assign]
