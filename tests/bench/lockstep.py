@@ -7,12 +7,11 @@ of them are acknowledged and consumed. The two sizes give the cost per round and
 
 import argparse
 import asyncio
-import os
-import signal
+import operator
 import statistics
 import time
 from collections import Counter
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack
 from itertools import cycle, islice
 from typing import NamedTuple
 
@@ -30,8 +29,10 @@ from tests.bench.peers.streamkeep import Streamkeep
 
 PARTITIONS = 100
 MANY = 32
-REQUESTS = {1: 150, MANY: 45}
+REQUESTS = {1: 180, MANY: 72}
 """How many requests of each size one measurement has."""
+TURN = 6
+"""How many requests one system gets before the next has its turn."""
 PAYLOAD = Records(keys=[b"k" * 10], values=[b"v" * 500]).SerializeToString()
 
 
@@ -114,47 +115,45 @@ def cpu_us(pids):
     return sum(time.clock_gettime_ns(~pid << 3 | 2) for pid in pids) / 1_000
 
 
-async def measure(pids, leaders):
-    """Return the brokers' cost, without what they spend while idle."""
-    idle_us = -cpu_us(pids)
-    await asyncio.sleep(1)
-    idle_us += cpu_us(pids)
+async def spent_us(systems, work):
+    """Await `work`, and return its result, its duration and the CPU time of each system's brokers."""
+    before_us, began_s = [cpu_us(each.pids("broker")) for each in systems], time.perf_counter()
+    result = await work
+    await asyncio.sleep(0.1)  # for work that a broker has put off
+    after_us = [cpu_us(each.pids("broker")) for each in systems]
+    return result, time.perf_counter() - began_s, list(map(operator.sub, after_us, before_us))
+
+
+async def take_turns(clusters, batches):
+    """Return the acknowledgement times in each cluster. Short turns let all meet the same noise."""
+    times_s = [[] for _ in clusters]
+    for _ in range(REQUESTS[batches] // TURN):
+        for leaders, own_s in zip(clusters, times_s, strict=True):
+            own_s += [await each.replicate(batches) for each in islice(cycle(leaders), TURN)]
+    return times_s
+
+
+async def measure(systems, clusters):
+    """Return each system's cost, without what its brokers spend while idle."""
+    _, idle_s, idle_us = await spent_us(systems, asyncio.sleep(1))
     costs_us, times_s = {}, {}
     for batches, requests in REQUESTS.items():
-        before_us, began_s = cpu_us(pids), time.perf_counter()
-        times_s[batches] = [await each.replicate(batches) for each in islice(cycle(leaders), requests)]
-        costs_us[batches] = (cpu_us(pids) - before_us - idle_us * (time.perf_counter() - began_s)) / requests
-    batch_us = (costs_us[MANY] - costs_us[1]) / (MANY - 1)
-    return Cost(costs_us[1] - batch_us, batch_us, statistics.median(times_s[1]) * 1_000)
-
-
-def signal_all(system, number):
-    for pid in system.pids():
-        os.kill(pid, number)
-
-
-@contextmanager
-def turn_of(system):
-    """Let the system run, and suspend it afterwards, so that it takes no CPU time from the next one."""
-    signal_all(system, signal.SIGCONT)
-    try:
-        yield
-    finally:
-        signal_all(system, signal.SIGSTOP)
+        times_s[batches], took_s, all_us = await spent_us(systems, take_turns(clusters, batches))
+        pairs = zip(all_us, idle_us, strict=True)
+        costs_us[batches] = [(each - idle * took_s / idle_s) / requests for each, idle in pairs]
+    costs = []
+    for one_us, many_us, lone_s in zip(costs_us[1], costs_us[MANY], times_s[1], strict=True):
+        batch_us = (many_us - one_us) / (MANY - 1)
+        costs.append(Cost(one_us - batch_us, batch_us, statistics.median(lone_s) * 1_000))
+    return costs
 
 
 async def compare(systems, rounds):
-    """Return each system's cost in each round. The first round is a warm-up."""
-    leaders, costs = {}, {name: [] for name in systems}
+    """Return each system's cost in each round, after a round of warm-up."""
     async with AsyncExitStack() as stack:
-        for _ in range(rounds + 1):
-            for name, system in systems.items():
-                with turn_of(system):
-                    if name not in leaders:
-                        leaders[name] = await connect(system, stack)
-                    await asyncio.sleep(0.3)  # for the timers that expired while it was suspended
-                    costs[name].append(await measure(system.pids("broker"), leaders[name]))
-    return {name: each[1:] for name, each in costs.items()}
+        clusters = [await connect(each, stack) for each in systems.values()]
+        _, *costs = [await measure(systems.values(), clusters) for _ in range(rounds + 1)]
+    return dict(zip(systems, zip(*costs, strict=True), strict=True))
 
 
 def main():
@@ -168,7 +167,6 @@ def main():
     with ExitStack() as stack:
         for system in systems.values():
             stack.callback(system.stop)
-            stack.callback(signal_all, system, signal.SIGCONT)
             system.start()
         costs = asyncio.run(compare(systems, arguments.rounds))
     for name, rounds in costs.items():
