@@ -15,7 +15,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.mirroring import MIRROR_STATES
 from streamkeep_proto.v1.coordinator_pb2 import TopicInfo
 from streamkeep_proto.v1.metadata_pb2 import TOPIC_PROMOTING
-from streamkeep_proto.v1.mirror_state_pb2 import StoredPoint, StoredTopicStatus
+from streamkeep_proto.v1.mirror_state_pb2 import MirrorCheckpoint, StoredPoint, StoredTopicStatus
 from streamkeep_proto.v1.restore_points_pb2 import TopicPoint
 
 MAX_STOPPED = 20
@@ -131,14 +131,7 @@ def topic_status(
         return status
     found = (progress.get(TopicPartition(name, number)) for number in range(len(plan.mirror.partitions)))
     known = {number: each for number, each in enumerate(found) if each is not None}
-    if before is not None and not known:
-        status.cuts, status.holes = before.cuts, before.holes
-        status.lost_offsets, status.skipped_offsets = before.lost_offsets, before.skipped_offsets
-    for each in known.values():
-        status.cuts += each.checkpoint.cuts
-        status.holes += each.checkpoint.holes
-        status.lost_offsets += each.checkpoint.lost_offsets
-        status.skipped_offsets += each.checkpoint.skipped_offsets
+    _add_counts(status, [each.checkpoint for each in known.values()] or [before or StoredTopicStatus()])
     if plan.state is not State.COPYING:
         return status
     errors = {number: each.checkpoint.error for number, each in known.items() if each.checkpoint.error}
@@ -153,6 +146,14 @@ def topic_status(
             for number, point in enumerate(source_point.partitions)
         )
     return status
+
+
+def _add_counts(status: StoredTopicStatus, counts: Iterable[MirrorCheckpoint | StoredTopicStatus]) -> None:
+    for each in counts:
+        status.cuts += each.cuts
+        status.holes += each.holes
+        status.lost_offsets += each.lost_offsets
+        status.skipped_offsets += each.skipped_offsets
 
 
 def link_status(
