@@ -28,8 +28,9 @@ class Admin(ClusterAdmin):
     """Manages topics, groups, transactions, replicas, access control and the coordinator quorum.
 
     `bootstrap` names coordinators ("host:port", comma-separated or as a list), or is a `Client` to share.
-    Changes are routed to the active coordinator. Calls are retried for `request_timeout_ms` (default 30000)
-    while no coordinator responds. Use it with `async with`, or call `close`.
+    Changes are routed to the active coordinator. Calls are retried for `request_timeout_ms` while no
+    coordinator responds. The default is 30000, or a shared client's timeout if that is longer. Use it with
+    `async with`, or call `close`.
     """
 
     async def list_mirrors(self) -> list[MirrorStatus]:

@@ -226,15 +226,16 @@ class Admin:
     """Manages topics, groups, transactions, replicas, access control and the coordinator quorum.
 
     `bootstrap` names coordinators ("host:port", comma-separated or as a list), or is a `Client` to share.
-    Changes are routed to the active coordinator. Calls are retried for `request_timeout_ms` (default 30000)
-    while no coordinator responds. Use it with `async with`, or call `close`.
+    Changes are routed to the active coordinator. Calls are retried for `request_timeout_ms` while no
+    coordinator responds. The default is 30000, or a shared client's timeout if that is longer. Use it with
+    `async with`, or call `close`.
     """
 
     def __init__(
         self,
         bootstrap: str | Sequence[str] | Client,
         *,
-        request_timeout_ms: int = 30_000,
+        request_timeout_ms: int | None = None,
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         network: Network | None = None,
@@ -242,6 +243,9 @@ class Admin:
         rng: random.Random | None = None,
     ) -> None:
         self._owns_client = not isinstance(bootstrap, Client)
+        if request_timeout_ms is None:
+            shared_s = bootstrap.request_timeout_s if isinstance(bootstrap, Client) else 0
+            request_timeout_ms = max(30_000, round(shared_s * 1_000))
         self._client = client_for(
             bootstrap,
             tls,

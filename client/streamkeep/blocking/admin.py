@@ -44,7 +44,7 @@ class Admin(Handle):
         self,
         bootstrap: str | Sequence[str] | Client,
         *,
-        request_timeout_ms: int = 30_000,
+        request_timeout_ms: int | None = None,
         tls: Tls | None = None,
         credentials: Credentials | None = None,
         network: Network | None = None,

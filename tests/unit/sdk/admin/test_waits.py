@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from streamkeep import TopicPartition
+from streamkeep import Admin, TopicPartition
 from streamkeep.errors import TimedOutError, UnknownTopicError
 from streamkeep_proto.v1.broker_pb2 import LogDirReplica
 from streamkeep_proto.v1.coordinator_pb2 import PartitionInfo
@@ -31,6 +31,16 @@ def test_when_time_is_up_the_last_obstacle_is_told() -> None:
             "3 brokers did not come up within 1.5 s: 1 of 2 registered brokers are up; "
             "broker 2 at broker-2:7201 is fenced"
         )
+
+    in_admin_world(story)
+
+
+@pytest.mark.parametrize(("shared_ms", "waited_s"), [(100_000, 100), (1_000, 30)])
+def test_a_shared_clients_longer_timeout_applies(shared_ms, waited_s) -> None:
+    async def story(world: AdminWorld) -> None:
+        world.admin._client.request_timeout_s = shared_ms / 1_000
+        with pytest.raises(TimedOutError, match=f"within {waited_s} s"):
+            await Admin(world.admin._client).wait_for_brokers(9)
 
     in_admin_world(story)
 
