@@ -38,6 +38,8 @@ RECORD_BYTES = 100
 CACHED_RECORDS = 200_000
 """These fit into a broker's cache of Kafka batches."""
 LATENCY_S = 2.0
+IDLE_PARTITIONS = 1_000
+IDLE_S = 10.0
 TIMEOUT_S = 120
 JVM = ("-Xmx512m",)
 
@@ -49,6 +51,7 @@ ROWS = {
     "cached-cpu": "  the same for recent records",
     "ack-p50": "one record from librdkafka, median ms",
     "ack-cpu": "  brokers' CPU, µs a request",
+    "idle-cpu": "idle Java consumer, brokers' % of a core",
     "native-alone": "native producer alone, p99 ms",
     "native-beside": "  beside ProducerPerformance, p99 ms",
 }
@@ -142,12 +145,37 @@ class Workloads:
                 finally:
                     load.kill()
 
+    def idle_consumer(self) -> None:
+        """Measure what a Java consumer of IDLE_PARTITIONS partitions adds to the cost of idle brokers."""
+        system = self._system
+        producer = confluent_kafka.Producer({"bootstrap.servers": system.bootstrap})
+        with self._topic(IDLE_PARTITIONS) as topic:
+            for partition in range(IDLE_PARTITIONS):
+                producer.produce(topic, b"v", partition=partition)
+            assert not producer.flush(TIMEOUT_S), "the records were not delivered"
+            target = "--bootstrap-server", system.bootstrap, "--topic", topic, "--from-beginning"
+            command = tool("console-consumer", *target, "--command-property", "enable.auto.commit=false")
+            with subprocess.Popen(command, stdout=subprocess.PIPE) as consumer:
+                try:
+                    assert consumer.stdout is not None
+                    assert all(consumer.stdout.readline() for _ in range(IDLE_PARTITIONS))
+                    with_consumer = self._idle_percent()
+                finally:
+                    consumer.terminate()
+            system.figures["idle-cpu"].append(with_consumer - self._idle_percent())
+
+    def _idle_percent(self) -> float:
+        time.sleep(IDLE_S / 2)
+        before_s = self._system.cpu_s()
+        time.sleep(IDLE_S)
+        return (self._system.cpu_s() - before_s) / IDLE_S * 100
+
     @contextmanager
-    def _topic(self) -> Iterator[str]:
+    def _topic(self, partitions: int = PARTITIONS) -> Iterator[str]:
         name = f"bench-{next(self._numbers)}"
         is_like_kafka = self._system.native_bootstrap and self._replicas == 1
         config = {"streamkeep.durability": "os"} if is_like_kafka else {}
-        self._admin.create_topics([NewTopic(name, PARTITIONS, self._replicas, config=config)])[name].result()
+        self._admin.create_topics([NewTopic(name, partitions, self._replicas, config=config)])[name].result()
         yield name
         self._admin.delete_topics([name])[name].result()
 
@@ -227,6 +255,8 @@ def measure(systems: list[System], arguments: argparse.Namespace) -> None:
             each.single_records()
         for each in workloads[1:]:
             each.native_latency()
+    for each in workloads[:2]:  # The converter makes no difference.
+        each.idle_consumer()
 
 
 def report(systems: list[System]) -> None:

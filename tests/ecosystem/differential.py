@@ -10,7 +10,7 @@ from pathlib import Path
 
 from streamkeep_broker.kafka.configs import IGNORED_CONFIGS, TOPIC_CONFIGS
 from tests.bench.peers.kafka import Kafka
-from tests.ecosystem import admin_script, batch_script, script, transaction_script
+from tests.ecosystem import admin_script, batch_script, script, session_script, transaction_script
 from tests.support.kafka.cluster import InProcessKafkaCluster
 from tests.support.kafka.java import KAFKA, QUICK_START, VERSION
 
@@ -19,6 +19,7 @@ SCENARIOS = (
     *transaction_script.SCENARIOS,
     *batch_script.SCENARIOS,
     *admin_script.SCENARIOS,
+    *session_script.SCENARIOS,
 )
 
 DOCUMENTED = {

@@ -13,6 +13,7 @@ from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.conversions import Conversions
 from streamkeep_broker.kafka.data_path.lookup import claimed_epoch, find_partition
 from streamkeep_broker.kafka.data_path.readers import ConnectionReaders, Reader
+from streamkeep_broker.kafka.data_path.sessions import FetchSession, Key
 from streamkeep_broker.kafka.endpoints import endpoints
 from streamkeep_broker.kafka.records.cache import BatchCache, BatchKey
 from streamkeep_broker.kafka.records.fetched import FetchedBatch, convert_frame, convert_marker, empty_batch
@@ -67,6 +68,7 @@ Consumers retry after that error, and so reach the replica that takes over from 
 class _Item:
     """A partition that the request reads, with what has been read so far."""
 
+    key: Key
     topic: str
     reader: Reader
     response: PartitionData
@@ -80,7 +82,7 @@ class _Item:
 
 
 class Fetch:
-    """Serves one Fetch request. There are no fetch sessions, so every request lists all its partitions."""
+    """Serves one Fetch request."""
 
     def __init__(
         self,
@@ -90,6 +92,7 @@ class Fetch:
         conversions: Conversions,
         cache: BatchCache,
         *,
+        session: FetchSession,
         read_slots: Mapping[Path, asyncio.Semaphore],
     ) -> None:
         self._broker = broker
@@ -97,11 +100,13 @@ class Fetch:
         self._request = request
         self._conversions = conversions
         self._cache = cache
+        self._session = session
         self._read_slots = read_slots
         self._readers = call.connection.state(ConnectionReaders)
         self._budget = call.connection.fetch_budget
         self._is_committed = is_read_committed(request.isolation_level)
         self._items: list[_Item] = []
+        self._responses: list[FetchableTopicResponse] = []
         self._past_the_end: list[tuple[Partition, int, PartitionData]] = []
         quota = broker.access.throttling.limit(FETCH_BYTES, call.info)
         self._room_bytes = min(
@@ -114,14 +119,15 @@ class Fetch:
         """Whether the response must not wait for more data."""
 
     async def run(self) -> FetchResponse:
-        deadline_s = self._broker.clock.monotonic() + self._request.max_wait_ms / 1_000
+        request, uses_topic_ids = self._request, self._call.version >= _TOPIC_IDS_SINCE
+        deadline_s = self._broker.clock.monotonic() + request.max_wait_ms / 1_000
+        # Any change of the metadata may affect an idle partition's ACLs, leader epoch or read replica.
+        circumstances = self._broker.image().index, request.isolation_level, request.rack_id
+        if error := self._session.begin(request, uses_topic_ids=uses_topic_ids, circumstances=circumstances):
+            return FetchResponse(error_code=error)
         self._readers.begin_request()
-        responses = [self._open_topic(each) for each in self._request.topics]
-        if self._past_the_end:
-            await self._confirm_out_of_range()
-        # Read the least recently served partition first, because only the first batch may be oversized.
-        self._items.sort(key=lambda item: item.reader.last_served)
         while True:
+            await self._open_due()
             for item in self._items:
                 if self._has_news(item):
                     await self._read(item)
@@ -136,8 +142,8 @@ class Fetch:
             await self._readers.changed.wait(wait_s)
         self._finish()
         if self._call.version < _STORAGE_ERROR_SINCE:
-            hide_storage_errors(each for topic in responses for each in topic.partitions)
-        return FetchResponse(responses=responses)
+            hide_storage_errors(each for topic in self._responses for each in topic.partitions)
+        return self._session.finish(self._responses, self._let_idle() if self._session.is_in_use else ())
 
     def hurry(self) -> None:
         """Respond with what has been read, without waiting for more."""
@@ -151,6 +157,15 @@ class Fetch:
 
     # --- checking ---
 
+    async def _open_due(self) -> None:
+        """Add the partitions that the request names, or that its session finds due, to those to read."""
+        if due := self._session.take_due(self._readers.take_woken()):
+            self._responses += map(self._open_topic, due)
+            # Read the least recently served partition first, because only the first batch may be oversized.
+            self._items.sort(key=lambda item: item.reader.last_served)
+        if self._past_the_end:
+            await self._confirm_out_of_range()
+
     def _open_topic(self, wanted: FetchTopic) -> FetchableTopicResponse:
         if self._call.version < _TOPIC_IDS_SINCE:
             topic, refusal = wanted.topic, self._call.check(READ, TOPIC, wanted.topic)
@@ -160,16 +175,17 @@ class Fetch:
             topic, refusal = "", ErrorCode.UNKNOWN_TOPIC_ID
         responses, aborted = [], () if self._is_committed else None
         for asked in wanted.partitions:
+            key = Key(wanted.topic, wanted.topic_id, asked.partition)
             response = PartitionData(partition_index=asked.partition, aborted_transactions=aborted)
             try:
-                response.error_code = refusal or self._open(topic, asked, response)
+                response.error_code = refusal or self._open(key, topic, asked, response)
             except StreamkeepError as error:
                 response.error_code = error_code(error, _OVERRIDES)
             self._is_due |= bool(response.error_code) or response.preferred_read_replica >= 0
             responses.append(response)
-        return FetchableTopicResponse(topic=topic, topic_id=wanted.topic_id, partitions=responses)
+        return FetchableTopicResponse(topic=wanted.topic, topic_id=wanted.topic_id, partitions=responses)
 
-    def _open(self, topic: str, asked: FetchPartition, response: PartitionData) -> ErrorCode:
+    def _open(self, key: Key, topic: str, asked: FetchPartition, response: PartitionData) -> ErrorCode:
         """Validate one partition of the Fetch request, and add it to the partitions to read.
 
         The partition is not read if the offset is out of range, or if the client is redirected to a preferred
@@ -194,15 +210,16 @@ class Fetch:
             _set_watermarks(response, partition)
         else:
             reader = self._readers.of(partition)
-            item = _Item(topic, reader, response, asked.fetch_offset, asked.partition_max_bytes)
+            item = _Item(key, topic, reader, response, asked.fetch_offset, asked.partition_max_bytes)
             item.lacks_memory = reader.deferred_offset == asked.fetch_offset
             self._items.append(item)
         return ErrorCode.NONE
 
     async def _confirm_out_of_range(self) -> None:
-        epochs = {partition: epoch for partition, epoch, _ in self._past_the_end}
+        past_the_end, self._past_the_end = self._past_the_end, []
+        epochs = {partition: epoch for partition, epoch, _ in past_the_end}
         unconfirmed = await self._broker.leadership_check.confirm_all(epochs)
-        for partition, _, response in self._past_the_end:
+        for partition, _, response in past_the_end:
             if partition in unconfirmed:
                 response.error_code = error_code(unconfirmed[partition])
 
@@ -349,6 +366,18 @@ class Fetch:
             self._broker.metrics.fetched(sent_bytes)
         if follower_bytes:
             self._broker.metrics.fetched_from_follower(follower_bytes)
+
+    def _let_idle(self) -> set[Key]:
+        """Return the partitions that had nothing to send, and have their readers report their next change."""
+        idle = set()
+        for item in self._items:
+            has_failed = item.response.error_code or item.reader.error is not None
+            if not (has_failed or item.batches or item.skipped) and item.next_offset >= self._end_offset(
+                item
+            ):
+                item.reader.idle_as = item.key
+                idle.add(item.key)
+        return idle
 
 
 def _set_watermarks(response: PartitionData, partition: Partition) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from streamkeep_broker.kafka.data_path.sessions import Key
 from streamkeep_broker.log.read import ReadCursor
 from streamkeep_broker.replication.partition import Partition
 from streamkeep_common.errors import StreamkeepError
@@ -24,6 +25,7 @@ class Reader:
         "cursor",
         "deferred_offset",
         "error",
+        "idle_as",
         "last_served",
         "partition",
         "request_number",
@@ -36,13 +38,19 @@ class Reader:
         self.deferred_offset: int | None = None
         """Where a batch is waiting for memory. Later requests do not read it again until there is some."""
         self.error: StreamkeepError | None = None
+        self.idle_as: Key | None = None
+        """The partition's key in the connection's fetch session, while the session's requests skip it."""
         self.request_number = 0
         """The number of the connection's last Fetch request that included the partition."""
         self.last_served = (0, 0)
         """The number of the last Fetch request that returned records of the partition, and their size."""
 
     def moved(self) -> None:
-        if self.request_number == self._readers.request_number:
+        if self.idle_as is not None:
+            self._readers.woken.append(self.idle_as)
+            self.idle_as = None
+            self._readers.changed.set()
+        elif self.request_number == self._readers.request_number:
             self._readers.changed.set()
 
     def ended(self, error: StreamkeepError) -> None:
@@ -51,7 +59,7 @@ class Reader:
         self.moved()
 
     def image_changed(self) -> None:
-        """Ignore a metadata change, because each Fetch request looks up the preferred read replica itself."""
+        """Ignore a metadata change, because the next Fetch request looks at all its partitions again."""
 
 
 class ConnectionReaders:
@@ -60,14 +68,21 @@ class ConnectionReaders:
     def __init__(self) -> None:
         self.changed = AutoResetEvent()
         self.request_number = 0
+        self.woken: list[Key] = []
+        """The idle partitions of the fetch session that have changed."""
         self._readers: dict[Partition, Reader] = {}
 
     def begin_request(self) -> None:
         self.request_number += 1
         if self.request_number % READER_LIFETIME_REQUESTS == 0:
             for reader in list(self._readers.values()):
-                if reader.request_number < self.request_number - READER_LIFETIME_REQUESTS:
+                is_old = reader.request_number < self.request_number - READER_LIFETIME_REQUESTS
+                if is_old and reader.idle_as is None:
                     self.forget(reader)
+
+    def take_woken(self) -> list[Key]:
+        woken, self.woken = self.woken, []
+        return woken
 
     def of(self, partition: Partition) -> Reader:
         """Return this connection's reader for the partition, creating it if needed.

@@ -11,9 +11,9 @@ from streamkeep_broker.kafka.call import Call
 from streamkeep_broker.kafka.data_path.conversions import Conversions
 from streamkeep_broker.kafka.data_path.fetch import READS_AT_ONCE, Fetch
 from streamkeep_broker.kafka.data_path.produce import Produce
+from streamkeep_broker.kafka.data_path.sessions import FetchSessions
 from streamkeep_broker.kafka.records.cache import BatchCache
 from streamkeep_broker.kafka.routes import Access, Handlers, handles
-from streamkeep_broker.kafka.wire.errors import ErrorCode
 from streamkeep_broker.kafka.wire.records import FETCH, PRODUCE, FetchRequest, FetchResponse, ProduceRequest
 from streamkeep_common.authorization.quotas import FETCH_BYTES, PRODUCE_BYTES
 from streamkeep_common.authorization.terms import READ, TOPIC, WRITE
@@ -30,6 +30,7 @@ class RecordHandlers(Handlers):
         self._read_slots: defaultdict[Path, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(READS_AT_ONCE)
         )
+        self._sessions = FetchSessions()
         self._fetches: dict[Fetch, None] = {}
 
     def close(self) -> None:
@@ -42,9 +43,16 @@ class RecordHandlers(Handlers):
 
     @handles(FETCH, access=Access(needs=[(READ, TOPIC)]), quota=FETCH_BYTES)
     async def fetch(self, request: FetchRequest, call: Call) -> FetchResponse:
-        if request.session_epoch > 0:  # an incremental request, although no session was ever granted
-            return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
-        fetch = Fetch(self.broker, call, request, self._to_rows, self._cache, read_slots=self._read_slots)
+        session = call.connection.state(self._sessions.for_connection)
+        fetch = Fetch(
+            self.broker,
+            call,
+            request,
+            self._to_rows,
+            self._cache,
+            session=session,
+            read_slots=self._read_slots,
+        )
         self._fetches[fetch] = None
         try:
             return await fetch.run()
