@@ -125,7 +125,7 @@ class Fetch:
         circumstances = self._broker.image().index, request.isolation_level, request.rack_id
         if error := self._session.begin(request, uses_topic_ids=uses_topic_ids, circumstances=circumstances):
             return FetchResponse(error_code=error)
-        self._readers.begin_request()
+        self._readers.begin_request(self._session.idle)
         while True:
             await self._open_due()
             for item in self._items:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
 from streamkeep_broker.kafka.data_path.sessions import Key
@@ -72,12 +73,13 @@ class ConnectionReaders:
         """The idle partitions of the fetch session that have changed."""
         self._readers: dict[Partition, Reader] = {}
 
-    def begin_request(self) -> None:
+    def begin_request(self, idle: Container[Key | None]) -> None:
+        """Count a request, and drop the readers that are neither in use nor `idle` in the fetch session."""
         self.request_number += 1
         if self.request_number % READER_LIFETIME_REQUESTS == 0:
             for reader in list(self._readers.values()):
                 is_old = reader.request_number < self.request_number - READER_LIFETIME_REQUESTS
-                if is_old and reader.idle_as is None:
+                if is_old and reader.idle_as not in idle:
                     self.forget(reader)
 
     def take_woken(self) -> list[Key]:

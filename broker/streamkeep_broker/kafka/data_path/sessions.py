@@ -8,7 +8,7 @@ This module performs no I/O.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Container, Iterable
 from typing import Final, NamedTuple
 
 from streamkeep_broker.kafka.wire.errors import ErrorCode
@@ -24,6 +24,9 @@ from streamkeep_common.limits import MAX_TOPIC_NAME
 
 MAX_PARTITIONS: Final = 100_000
 """The most partitions in all of a broker's sessions, at about 500 bytes each. Further clients get none."""
+
+MAX_SESSION_PARTITIONS: Final = 10_000
+"""A session may not make a request do more work than one without a session could."""
 
 _NO_SESSION: Final = 0
 _INITIAL_EPOCH: Final = 0
@@ -122,7 +125,8 @@ class FetchSession:
                     each.pop(key, None)
                 self._idle.discard(key)
         self._sessions.room -= len(self._wanted) - before
-        if self._sessions.room < 0 or any(len(each.topic) > MAX_TOPIC_NAME for each in request.topics):
+        is_too_large = self._sessions.room < 0 or len(self._wanted) > MAX_SESSION_PARTITIONS
+        if is_too_large or any(len(each.topic) > MAX_TOPIC_NAME for each in request.topics):
             self.close()
         return self._id != _NO_SESSION
 
@@ -149,6 +153,10 @@ class FetchSession:
             FetchTopic(topic=topic, topic_id=topic_id, partitions=partitions)
             for (topic, topic_id), partitions in by_topic.items()
         ]
+
+    @property
+    def idle(self) -> Container[Key | None]:
+        return self._idle
 
     @property
     def is_in_use(self) -> bool:

@@ -123,3 +123,20 @@ async def test_clients_beyond_the_limit_are_served_without_a_session_until_there
     await world.sleep(1)
     await second.fetch({0: 0, 1: 0})
     assert second.id
+
+
+@patch.object(sessions, "MAX_SESSION_PARTITIONS", 2)
+@simulated()
+async def test_a_session_cannot_grow_beyond_the_size_of_a_request(world, client):
+    session = Session(client)
+    await session.fetch({0: 0, 1: 0})
+    assert await session.fetch({2: 0}) == {} and session.error == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
+
+
+@simulated(partitions=3)
+async def test_a_forgotten_partition_loses_its_reader(world, client):
+    session = Session(client)
+    await session.fetch({0: 0, 1: 0, 2: 0})
+    for _ in range(2 * READER_LIFETIME_REQUESTS + 1):
+        await session.fetch(forgotten=[1, 2])
+    assert sum(each.readers for each in world.broker.replicas.partitions if each.log.topic == "t") == 1
