@@ -129,13 +129,18 @@ def submit(page, opener, label, **fields):
     return dialog
 
 
+def width_of(page):
+    page.wait_for_load_state()  # A page's text can be found before its stylesheet has arrived.
+    return page.evaluate("document.documentElement.scrollWidth")
+
+
 def test_every_page_shows_its_data_keeps_markup_as_text_and_fits_a_phone(page):
     page.set_viewport_size({"width": 390, "height": 800})
     for url, text in PAGES.items():
         assert page.goto(url).status == 200, url
         expect(page.locator("main")).to_contain_text(text)
         assert page.locator("main img").count() == 0, url
-        assert page.evaluate("document.documentElement.scrollWidth") <= 390, url
+        assert width_of(page) <= 390, url
 
 
 def test_a_refresh_keeps_focus_typed_text_and_charts(page):
@@ -332,11 +337,11 @@ def test_a_queue_can_be_paused_resumed_and_redriven_on_a_phone(page, cluster):
         wait_until(lambda: admin.describe_queue("invoicing").dead == 1)
         page.goto("/queues")
         expect(page.locator(".lead")).to_have_text("1 work queue, with 1 dead letter.")
-        assert page.evaluate("document.documentElement.scrollWidth") <= 390
+        assert width_of(page) <= 390
         page.get_by_role("link", name="invoicing").click()
         expect(page.locator("main")).to_contain_text(MARKUP)
         assert page.locator("main img").count() == 0
-        assert page.evaluate("document.documentElement.scrollWidth") <= 390
+        assert width_of(page) <= 390
         assert page.evaluate(
             "[...document.querySelectorAll('.scroll')].every(each => each.scrollWidth <= each.clientWidth)"
         )
@@ -368,7 +373,7 @@ def test_a_mirror_link_shows_its_topics_its_problems_and_that_it_has_stopped(pag
             expect(page.locator(".lead")).to_contain_text(
                 re.compile(r"1 process copies.*restore point is", re.DOTALL)
             )
-            assert page.evaluate("document.documentElement.scrollWidth") <= 390
+            assert width_of(page) <= 390
         finally:
             link.cancel()
         expect(page.locator(".lead")).to_contain_text("No process is running.")
