@@ -141,12 +141,12 @@ class Ledger:
 
     def wrote(self, queue, slot):
         self.note("snapshot written" if slot == 0 else "change written")
-        self._check_counts(queue)
+        self.check_counts(queue)
         self._states.append(_canonical(queue.state))
         number = len(self._states) - 1
         queue._store.when_stored(lambda: setattr(self, "_last_stored", max(self._last_stored, number)))
 
-    def _check_counts(self, queue):
+    def check_counts(self, queue):
         """Letters are counted late, so the jobs that workers have settled as dead stand in for them."""
         info = describe_queue(queue, 0)
         ends = [
@@ -154,7 +154,9 @@ class Ledger:
         ]
         unfinished = info.backlog + info.leased + info.waiting + info.blocked
         missing = sum(ends) - unfinished - info.acknowledged - info.expired - info.superseded
-        self.require(info.is_incomplete or 0 <= missing <= self._dead + self.other_offsets, ACCOUNTED, info)
+        # An end that is not current yet can only be too low.
+        is_exact = missing <= self._dead + self.other_offsets and (missing >= 0 or info.is_incomplete)
+        self.require(is_exact, ACCOUNTED, info)
 
     def loaded(self, queue):
         state = _canonical(queue.state)
@@ -208,6 +210,8 @@ def _worker_hooks(ledger):
 
 def _host_hooks(ledger):
     def leases(correct, queue, turn):
+        if queue.dispatcher.is_rebuilding:  # A host that is rereading seldom writes.
+            ledger.check_counts(queue)
         return [(ledger.checked_link(queue, *each[:2]), *each[1:]) for each in correct(queue, turn)]
 
     def forget_departed(correct, queue):

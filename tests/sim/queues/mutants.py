@@ -71,6 +71,7 @@ MUTANTS = (
         HostedQueue,
         "_store_change",
         send_before_stored,
+        first_seed=14,
     ),
     _mutant(
         "old-generation-applied",
