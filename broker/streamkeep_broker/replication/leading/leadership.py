@@ -89,7 +89,7 @@ class Leadership:
     Retries of batches that were produced before the topic became read-only are still acknowledged.
     """
     has_read_replicas = False
-    """Whether a consumer was redirected to a follower, which then needs each high watermark at once."""
+    """Whether a consumer was redirected to a follower, which then needs each high watermark promptly."""
 
     def __init__(
         self,
@@ -335,7 +335,7 @@ class Leadership:
             self._cycle.stored(self)
 
     def advance(self) -> None:
-        """Commit what a change of the ISR, the followers, the settings or the log start allows, at once."""
+        """Commit immediately what a change of the ISR, followers, settings or log start allows."""
         self._ends = self._followers.acknowledged_ends(self._log.settings.durability)
         self._cycle.commit((self,))
         if self._announced_log_start != self._log.log_start_offset:

@@ -58,7 +58,7 @@ from streamkeep_proto.v1.replication_pb2 import (
 )
 
 UPDATE_LINGER_S = 0.002
-"""How long an update that somebody is waiting for, such as a probe, waits to share a message with batches."""
+"""How long an urgent update, such as a probe, waits to share a message with batches."""
 
 WATERMARK_LINGER_S = 0.05
 """A high watermark that no consumer needs waits between one and two of these for its partition's batches."""
