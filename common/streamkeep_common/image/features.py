@@ -18,7 +18,7 @@ MIN_FEATURE_LEVEL = 3
 
 Only the cluster's current level counts: old records in the metadata log may name lower levels.
 """
-MAX_FEATURE_LEVEL = 12
+MAX_FEATURE_LEVEL = 14
 
 COMPACTION_FEATURE_LEVEL = 4
 """The feature level that allows compacted topics. An older broker would delete their records by age."""
@@ -67,6 +67,14 @@ SUBJECT_ACLS_FEATURE_LEVEL = 12
 ACLs to Kafka's clients if they included one.
 """
 
+JOURNAL_FEATURE_LEVEL = 13
+"""The feature level that gives each log directory a journal. An older broker would not replay it."""
+
+TIER_FEATURE_LEVEL = 14
+"""The feature level that allows tiered storage and backups. An older broker would take the start of its local
+log for the start of the partition.
+"""
+
 INTERNAL_TOPIC_LEVELS = {OFFSETS_TOPIC: GROUPS_FEATURE_LEVEL, TRANSACTIONS_TOPIC: TRANSACTIONS_FEATURE_LEVEL}
 """The names of the internal topics, each with the feature level that reserves it."""
 
@@ -81,6 +89,8 @@ FEATURE_LEVELS = {
     MIRROR_FEATURE_LEVEL: "mirroring between clusters",
     RECOVERY_FEATURE_LEVEL: "safer recoveries and switchovers; job accounting; more of Kafka's admin APIs",
     SUBJECT_ACLS_FEATURE_LEVEL: "ACLs on the schema registry's subjects",
+    JOURNAL_FEATURE_LEVEL: "a journal in each log directory, for faster small writes",
+    TIER_FEATURE_LEVEL: "tiered storage and backups",
 }
 """A description of what each supported level adds, for display."""
 
