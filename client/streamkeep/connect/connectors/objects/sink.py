@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -12,22 +10,16 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from obstore.exceptions import AlreadyExistsError, BaseError
-from obstore.store import ObjectStore, S3Store, from_url
 
 from streamkeep.connect import Secret, Unavailable
 from streamkeep.connect.connectors.files.writing.folder import Folder
 from streamkeep.connect.connectors.files.writing.partitioned_sink import Destination, PartitionedSink
+from streamkeep_common.seams.buckets.library import cause_of, open_store
 
 _FILE_OPTIONS = ("_file", "_path", "service_account", "application_credentials")
 _SCHEMES = ("s3", "gs", "az", "abfs", "abfss")
-_CLIENT_OPTIONS = ("allow_http", "proxy_url", "timeout")
 _REQUEST_TIMEOUT = timedelta(minutes=5)
-_ENDPOINT = re.compile(r"(aws_|azure_(storage_)?)?endpoint(_url)?", re.IGNORECASE)
-_EMULATOR = re.compile(r"(azure_storage_)?use_emulator", re.IGNORECASE)
-_KEY_ID = re.compile(r"(aws_)?access_key_id", re.IGNORECASE)
-_SECRET_KEY = re.compile(r"(aws_)?secret_access_key", re.IGNORECASE)
-_TOKEN = re.compile(r"(aws_)?(session_)?token", re.IGNORECASE)
-_ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", re.DOTALL)
+_MAX_CAUSE_CHARACTERS = 1000
 
 
 @dataclass(kw_only=True)
@@ -72,19 +64,10 @@ class Bucket:
             )
         self._url = url
         self._is_conditional = options.get("conditional_put") != "disabled"
-        client: Any = {"timeout": _REQUEST_TIMEOUT}
-        client |= {name: value for name, value in options.items() if name in _CLIENT_OPTIONS}
-        options = {name: value for name, value in options.items() if name not in _CLIENT_OPTIONS}
-        if endpoint := _option(options, _ENDPOINT):
-            if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
-                raise ValueError("options: endpoint must be a URL such as https://host:9000")
-            client.setdefault("allow_http", endpoint.startswith("http://"))
         try:
             # The library retries only briefly. The runtime retries longer outages and shows them in the
             # status.
-            self._store = _store(
-                url, options | {"client_options": client, "retry_config": {"max_retries": 2}}
-            )
+            self._store = open_store(url, options, client={"timeout": _REQUEST_TIMEOUT}, retries=2)
         except BaseError as error:
             raise ValueError(f"options: {_cause(error)}; check the object store's settings") from None
 
@@ -118,33 +101,5 @@ class Bucket:
             raise Unavailable(f"cannot {action} {self._url}: {_cause(error)}") from None
 
 
-def _option(options: dict[str, Any], spellings: re.Pattern[str]) -> str:
-    return next((str(value) for name, value in options.items() if spellings.fullmatch(name)), "")
-
-
-def _store(url: str, options: dict[str, Any]) -> ObjectStore:
-    """Open an object store so that the worker's environment cannot override the sink's own options.
-
-    The library lets an option replace the variable of the same name, but prefers some other variables to it.
-    """
-    endpoint, key_id = _option(options, _ENDPOINT), _option(options, _KEY_ID)
-    if url.startswith(("az:", "abfs")) and endpoint and not _option(options, _EMULATOR):
-        options = options | {"use_emulator": False}
-    is_own_key = key_id != os.environ.get("AWS_ACCESS_KEY_ID", key_id)
-    if key_id and is_own_key and (secret := _option(options, _SECRET_KEY)) and not _option(options, _TOKEN):
-        # The environment's session token belongs to the environment's key.
-        keys = {"access_key_id": key_id, "secret_access_key": secret, "token": None, "expires_at": None}
-        options = options | {"credential_provider": lambda: keys}
-    store: ObjectStore = from_url(url, **options)
-    if isinstance(store, S3Store) and endpoint:  # `from_url` does not accept this option.
-        options = options | {"aws_endpoint_url_s3": endpoint}
-        return S3Store(urlsplit(url).netloc, prefix=store.prefix, **options)
-    return store
-
-
 def _cause(error: Exception) -> str:
-    """Return a readable message for an object store error: the server's message if there is one, and
-    otherwise the client library's message without its debug output.
-    """
-    message = str(error).partition("\n\nDebug source")[0]
-    return (f"{found[2]} ({found[1]})" if (found := _ERROR_BODY.search(message)) else message)[:1000]
+    return cause_of(error)[:_MAX_CAUSE_CHARACTERS]

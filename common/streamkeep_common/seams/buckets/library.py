@@ -1,0 +1,67 @@
+"""Opens obstore's stores and reads its errors, for tiered storage and for the `objects` connector."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from typing import Any
+from urllib.parse import urlsplit
+
+from obstore.store import ObjectStore, S3Store, from_url
+
+_CLIENT_OPTIONS = ("allow_http", "proxy_url", "timeout")
+_ENDPOINT = re.compile(r"(aws_|azure_(storage_)?)?endpoint(_url)?", re.IGNORECASE)
+_EMULATOR = re.compile(r"(azure_storage_)?use_emulator", re.IGNORECASE)
+_KEY_ID = re.compile(r"(aws_)?access_key_id", re.IGNORECASE)
+_SECRET_KEY = re.compile(r"(aws_)?secret_access_key", re.IGNORECASE)
+_TOKEN = re.compile(r"(aws_)?(session_)?token", re.IGNORECASE)
+_ERROR_BODY = re.compile(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", re.DOTALL)
+
+
+def open_store(
+    url: str, options: Mapping[str, Any], *, client: Mapping[str, Any], retries: int
+) -> ObjectStore:
+    """Open a store without sending a request. `client` has the defaults of the HTTP client's options.
+
+    Raises ValueError for a malformed endpoint, and the library's errors for other options.
+    """
+    client = {**client, **{name: value for name, value in options.items() if name in _CLIENT_OPTIONS}}
+    options = {name: value for name, value in options.items() if name not in _CLIENT_OPTIONS}
+    if endpoint := _option(options, _ENDPOINT):
+        if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
+            raise ValueError("options: endpoint must be a URL such as https://host:9000")
+        client.setdefault("allow_http", endpoint.startswith("http://"))
+    return _store(url, options | {"client_options": client, "retry_config": {"max_retries": retries}})
+
+
+def cause_of(error: Exception) -> str:
+    """Return a readable message for an object store error: the server's message if there is one, and
+    otherwise the client library's message without its debug output.
+    """
+    message = str(error).partition("\n\nDebug source")[0]
+    return f"{found[2]} ({found[1]})" if (found := _ERROR_BODY.search(message)) else message
+
+
+def _option(options: Mapping[str, Any], spellings: re.Pattern[str]) -> str:
+    return next((str(value) for name, value in options.items() if spellings.fullmatch(name)), "")
+
+
+def _store(url: str, options: dict[str, Any]) -> ObjectStore:
+    """Open an object store so that the process's environment cannot override the given options.
+
+    The library lets an option replace the variable of the same name, but prefers some other variables to it.
+    """
+    endpoint, key_id = _option(options, _ENDPOINT), _option(options, _KEY_ID)
+    if url.startswith(("az:", "abfs")) and endpoint and not _option(options, _EMULATOR):
+        options = options | {"use_emulator": False}
+    is_own_key = key_id != os.environ.get("AWS_ACCESS_KEY_ID", key_id)
+    if key_id and is_own_key and (secret := _option(options, _SECRET_KEY)) and not _option(options, _TOKEN):
+        # The environment's session token belongs to the environment's key.
+        keys = {"access_key_id": key_id, "secret_access_key": secret, "token": None, "expires_at": None}
+        options = options | {"credential_provider": lambda: keys}
+    store: ObjectStore = from_url(url, **options)
+    if isinstance(store, S3Store) and endpoint:  # `from_url` does not accept this option.
+        options = options | {"aws_endpoint_url_s3": endpoint}
+        return S3Store(urlsplit(url).netloc, prefix=store.prefix, **options)
+    return store

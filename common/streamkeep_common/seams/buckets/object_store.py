@@ -1,0 +1,134 @@
+"""A bucket in an S3-compatible store, Google Cloud Storage or Azure Blob Storage, through obstore."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from typing import Final
+from urllib.parse import quote, unquote
+
+from obstore.exceptions import BaseError, PermissionDeniedError, UnauthenticatedError
+
+from streamkeep_common.seams.bucket import (
+    BucketDeniedError,
+    BucketError,
+    BucketUnavailableError,
+    ObjectMissingError,
+    StoredObject,
+    check_name,
+    check_put,
+    check_range,
+    check_size,
+    folder_prefix,
+    missing_object,
+    short_object,
+)
+from streamkeep_common.seams.buckets.configuration import StoreConfiguration
+from streamkeep_common.seams.buckets.library import cause_of, open_store
+
+_WRITING: Final = {"timeout": timedelta(minutes=5), "connect_timeout": timedelta(seconds=5)}
+_READING: Final = _WRITING | {"read_timeout": timedelta(seconds=30)}
+"""A download may take as long as an upload, but not stand still."""
+
+_LIBRARY_ERRORS: Final = (BaseError, OSError, ValueError)
+_NO_BUCKET: Final = re.compile(r"NoSuchBucket|ContainerNotFound|specified bucket does not exist")
+_NO_OBJECT: Final = re.compile(r"NoSuchKey|BlobNotFound|No such object")
+_DENIED: Final = re.compile(r"status code: 40[13]\b|ExpiredToken|InvalidToken")
+_BAD_RANGE: Final = re.compile(r"status code: 416\b|InvalidRange")
+_NETWORK_CAUSE: Final = re.compile(r'message: "([^"]+)"|\b(TimedOut)\b')
+_QUERY: Final = re.compile(r"(https?://[^\s?]*)\?\S*")
+_MAX_CAUSE_CHARACTERS: Final = 500
+
+
+class ObjectStoreBucket:
+    """Implements `seams.bucket.Bucket`. The library never retries, since callers have their own backoff."""
+
+    def __init__(self, url: str, configuration: StoreConfiguration) -> None:
+        """Raises ValueError if the library refuses an option or a key."""
+        self.url = url
+        self._configuration = configuration
+        try:
+            self._writer = open_store(url, configuration.options, client=_WRITING, retries=0)
+            self._reader = open_store(url, configuration.options, client=_READING, retries=0)
+        except _LIBRARY_ERRORS as error:
+            cause = self._cause(error)
+            raise ValueError(f"cannot open {url}: {cause}; check tier_options and tier_credentials") from None
+
+    async def put(self, name: str, data: bytes) -> None:
+        check_put(name, data)
+        with self._errors("write", name):
+            # One plain request: a crash would leave the parts of a multipart upload behind, and a conditional
+            # write that is repeated reports its own object as a conflict.
+            await self._writer.put_async(name, data, mode="overwrite", use_multipart=False)
+
+    async def get(self, name: str) -> bytes:
+        check_name(name)
+        with self._errors("read", name):
+            response = await self._reader.get_async(name)
+            check_size(self.url, name, response.meta["size"])
+            return bytes(await response.bytes_async())
+
+    async def get_range(self, name: str, start: int, end: int) -> bytes:
+        check_range(name, start, end)
+        with self._errors("read", name, end=end):
+            data = await self._reader.get_range_async(name, start=start, end=end)
+        if len(data) != end - start:
+            raise short_object(self.url, name, end)
+        return bytes(data)
+
+    async def list_objects(self, folder: str = "") -> list[StoredObject]:
+        prefix = folder_prefix(folder)
+        found: list[StoredObject] = []
+        with self._errors("list", prefix):
+            async for chunk in self._reader.list(prefix or None, chunk_size=1000):
+                found += (
+                    StoredObject(each["path"], each["size"], int(each["last_modified"].timestamp() * 1000))
+                    for each in chunk
+                )
+        return sorted(found)
+
+    async def list_folders(self, folder: str = "") -> list[str]:
+        prefix = folder_prefix(folder)
+        with self._errors("list", prefix):
+            listing = await self._reader.list_with_delimiter_async(prefix or None)
+        return sorted(each.rpartition("/")[2] for each in listing["common_prefixes"])
+
+    async def delete(self, name: str) -> None:
+        check_name(name)
+        with suppress(ObjectMissingError), self._errors("delete", name):
+            await self._reader.delete_async(name)
+
+    async def close(self) -> None:
+        """Do nothing: the library closes its connections when the stores are collected."""
+
+    @contextmanager
+    def _errors(self, action: str, name: str, *, end: int | None = None) -> Iterator[None]:
+        try:
+            yield
+        except _LIBRARY_ERRORS as error:
+            # The library's error may contain a signed URL, so it must not appear in a traceback.
+            raise self._translated(error, action, name, end) from None
+
+    def _translated(self, error: Exception, action: str, name: str, end: int | None) -> BucketError:
+        text = str(error).replace(name, "") if name else str(error)  # A topic may be named NoSuchKey.
+        # A proxy or a wrong endpoint also answers 404, so only the store's own code proves an absence.
+        if action in ("read", "delete") and _NO_OBJECT.search(text) and not _NO_BUCKET.search(text):
+            return missing_object(self.url, name)
+        if end is not None and _BAD_RANGE.search(text):
+            return short_object(self.url, name, end)
+        is_denied = isinstance(error, PermissionDeniedError | UnauthenticatedError) or _DENIED.search(text)
+        kind = BucketDeniedError if is_denied else BucketUnavailableError
+        return kind(f"cannot {action} {self.url}/{name}: {self._cause(error)}")
+
+    def _cause(self, error: Exception) -> str:
+        """Return the cause on one line, without any key."""
+        cause = cause_of(error)
+        if "error sending request" in cause and (found := _NETWORK_CAUSE.search(str(error))):
+            cause += f": {found[1] or 'timed out'}"
+        cause = _QUERY.sub(r"\1", cause)
+        for secret in sorted(self._configuration.secrets, key=len, reverse=True):
+            for spelling in (secret, quote(secret, safe=""), unquote(secret)):
+                cause = cause.replace(spelling, "[hidden]")
+        return "".join(filter(str.isprintable, " ".join(cause.split())))[:_MAX_CAUSE_CHARACTERS]
