@@ -14,6 +14,7 @@ from streamkeep_proto.v1 import raft_pb2 as raft
 from streamkeep_proto.v1 import replication_pb2 as replication
 from streamkeep_proto.v1 import restore_points_pb2 as points
 from streamkeep_proto.v1 import settings_pb2 as settings
+from streamkeep_proto.v1 import tier_pb2 as tier
 from streamkeep_proto.v1 import transactions_pb2 as transactions
 
 AUTHENTICATION_SERVICE = "streamkeep.v1.AuthenticationService"
@@ -30,6 +31,7 @@ TRANSACTION_SERVICE = "streamkeep.v1.TransactionService"
 RESTORE_POINT_SERVICE = "streamkeep.v1.RestorePointService"
 REPLICATION_SERVICE = "streamkeep.v1.ReplicationService"
 MIRROR_SERVICE = "streamkeep.v1.MirrorService"
+TIER_SERVICE = "streamkeep.v1.TierService"
 SETTINGS_SERVICE = "streamkeep.v1.SettingsService"
 
 # --- AuthenticationService ---
@@ -141,6 +143,15 @@ FIND_TRANSACTION_HOSTS = UnaryMethod(
 ALTER_MIRRORS = UnaryMethod(
     f"/{ADMIN_SERVICE}/AlterMirrors", coordinator.AlterMirrorsRequest, coordinator.AlterMirrorsResponse
 )
+ENABLE_TIER = UnaryMethod(
+    f"/{ADMIN_SERVICE}/EnableTier", coordinator.EnableTierRequest, coordinator.EnableTierResponse
+)
+DESCRIBE_TIER = UnaryMethod(
+    f"/{ADMIN_SERVICE}/DescribeTier", coordinator.DescribeTierRequest, coordinator.DescribeTierResponse
+)
+LEASE_BACKUP = UnaryMethod(
+    f"/{ADMIN_SERVICE}/LeaseBackup", coordinator.LeaseBackupRequest, coordinator.LeaseBackupResponse
+)
 
 # --- AccessService ---
 ALTER_USER = UnaryMethod(f"/{ACCESS_SERVICE}/AlterUser", access.AlterUserRequest, access.AlterUserResponse)
@@ -174,6 +185,9 @@ REPORT_REPLICAS = UnaryMethod(
     f"/{SESSION_SERVICE}/ReportReplicas",
     coordinator.ReportReplicasRequest,
     coordinator.ReportReplicasResponse,
+)
+ALTER_TIERS = UnaryMethod(
+    f"/{SESSION_SERVICE}/AlterTiers", coordinator.AlterTiersRequest, coordinator.AlterTiersResponse
 )
 
 # --- GroupService ---
@@ -273,6 +287,12 @@ HASH_REPLICAS = UnaryMethod(
 MIRROR_APPEND = StreamMethod(
     f"/{MIRROR_SERVICE}/MirrorAppend", mirroring.MirrorAppendRequest, mirroring.MirrorAppendResponse
 )
+
+# --- TierService ---
+DESCRIBE_UPLOADS = UnaryMethod(
+    f"/{TIER_SERVICE}/DescribeUploads", tier.DescribeUploadsRequest, tier.DescribeUploadsResponse
+)
+UPLOAD_NOW = UnaryMethod(f"/{TIER_SERVICE}/UploadNow", tier.UploadNowRequest, tier.UploadNowResponse)
 
 # --- RaftService ---
 EXCHANGE = StreamMethod(f"/{RAFT_SERVICE}/Exchange", raft.RaftEnvelope, raft.RaftRefusal)

@@ -17,6 +17,7 @@ from streamkeep_proto.v1 import (
     replication_pb2,
     restore_points_pb2,
     settings_pb2,
+    tier_pb2,
     transactions_pb2,
 )
 
@@ -32,6 +33,7 @@ PROTOS = (
     replication_pb2,
     restore_points_pb2,
     settings_pb2,
+    tier_pb2,
     transactions_pb2,
 )
 FILES: list[FileDescriptor] = [proto.DESCRIPTOR for proto in PROTOS]

@@ -77,6 +77,10 @@ class _OffsetPositionEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Offset
     """
     COMPACTED_END: _OffsetPosition.ValueType  # 5
     """The offset below which this replica is compacted; 0 if it was never compacted. Requires feature level 10."""
+    EARLIEST_LOCAL: _OffsetPosition.ValueType  # 6
+    """The first offset on the leader's disk. Earlier records of a tiered topic are read from the bucket. Requires
+    feature level 14.
+    """
 
 class OffsetPosition(_OffsetPosition, metaclass=_OffsetPositionEnumTypeWrapper):
     """Selects an offset in a partition."""
@@ -99,6 +103,10 @@ reader whose records were truncated continues there. Requires feature level 8.
 """
 COMPACTED_END: OffsetPosition.ValueType  # 5
 """The offset below which this replica is compacted; 0 if it was never compacted. Requires feature level 10."""
+EARLIEST_LOCAL: OffsetPosition.ValueType  # 6
+"""The first offset on the leader's disk. Earlier records of a tiered topic are read from the bucket. Requires
+feature level 14.
+"""
 Global___OffsetPosition: _TypeAlias = OffsetPosition  # noqa: Y015
 
 class _LogDirState:

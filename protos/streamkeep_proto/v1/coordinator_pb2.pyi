@@ -3045,3 +3045,392 @@ class AlterMirrorsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AlterMirrorsResponse: _TypeAlias = AlterMirrorsResponse  # noqa: Y015
+
+@_typing.final
+class EnableTierRequest(_message.Message):
+    """---- tiered storage ----
+
+    The cluster's bucket. Repeating the request changes nothing.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    URL_FIELD_NUMBER: _builtins.int
+    DELETE_DELAY_MS_FIELD_NUMBER: _builtins.int
+    IS_MOVED_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    url: _builtins.str
+    """As in TierStoreRecord. Once a partition has objects, another URL is refused unless `is_moved` is set."""
+    delete_delay_ms: _builtins.int
+    """As in TierStoreRecord; absent = unchanged, or 7 days at first."""
+    is_moved: _builtins.bool
+    """All objects have been copied to the new URL. Brokers use it only if they find the old marker there."""
+    validate_only: _builtins.bool
+    """Validate the request and report the outcome without changing anything."""
+    def __init__(
+        self,
+        *,
+        url: _builtins.str = ...,
+        delete_delay_ms: _builtins.int | None = ...,
+        is_moved: _builtins.bool = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_delete_delay_ms", b"_delete_delay_ms", "delete_delay_ms", b"delete_delay_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_delete_delay_ms", b"_delete_delay_ms", "delete_delay_ms", b"delete_delay_ms", "is_moved", b"is_moved", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__delete_delay_ms: _TypeAlias = _typing.Literal["delete_delay_ms"]  # noqa: Y015
+    _WhichOneofArgType__delete_delay_ms: _TypeAlias = _typing.Literal["_delete_delay_ms", b"_delete_delay_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__delete_delay_ms) -> _WhichOneofReturnType__delete_delay_ms | None: ...
+
+Global___EnableTierRequest: _TypeAlias = EnableTierRequest  # noqa: Y015
+
+@_typing.final
+class EnableTierResponse(_message.Message):
+    """The result of the change."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    STORE_FIELD_NUMBER: _builtins.int
+    METADATA_INDEX_FIELD_NUMBER: _builtins.int
+    metadata_index: _builtins.int
+    """The metadata index at which the change takes effect."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """Absent on success."""
+
+    @_builtins.property
+    def store(self) -> _metadata_pb2.TierStoreRecord:
+        """The resulting record, also with validate_only. The bucket is usable once `marker` is set (see DescribeTier)."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        store: _metadata_pb2.TierStoreRecord | None = ...,
+        metadata_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "store", b"store"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "metadata_index", b"metadata_index", "store", b"store"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EnableTierResponse: _TypeAlias = EnableTierResponse  # noqa: Y015
+
+@_typing.final
+class DescribeTierRequest(_message.Message):
+    """The topics whose pointers to return."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMES_FIELD_NUMBER: _builtins.int
+    ALL_TOPICS_FIELD_NUMBER: _builtins.int
+    all_topics: _builtins.bool
+    """Describe every topic that has `tier=on` or a pointer, and ignore `names`."""
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Topics by name. If this is empty and all_topics is false, the response has no topics."""
+
+    def __init__(
+        self,
+        *,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+        all_topics: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all_topics", b"all_topics", "names", b"names"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeTierRequest: _TypeAlias = DescribeTierRequest  # noqa: Y015
+
+@_typing.final
+class DescribeTierResponse(_message.Message):
+    """The cluster's tiered storage."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    STORE_FIELD_NUMBER: _builtins.int
+    TOPICS_FIELD_NUMBER: _builtins.int
+    DELETED_FOLDERS_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    cluster_id: _builtins.str
+    """The cluster id, which is the name of the cluster's folder in the bucket."""
+    time_ms: _builtins.int
+    """The coordinator's clock, in ms since 1970-01-01 UTC."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """An error such as NO_QUORUM; absent on success."""
+
+    @_builtins.property
+    def store(self) -> _metadata_pb2.TierStoreRecord:
+        """Absent if tiered storage is not enabled."""
+
+    @_builtins.property
+    def topics(self) -> _containers.RepeatedCompositeFieldContainer[Global___TopicTier]:
+        """In request order. With all_topics, sorted by name."""
+
+    @_builtins.property
+    def deleted_folders(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.TierFolderRecord]:
+        """The folders of deleted topics that have not been emptied yet, sorted. Only with all_topics."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        cluster_id: _builtins.str = ...,
+        store: _metadata_pb2.TierStoreRecord | None = ...,
+        topics: _abc.Iterable[Global___TopicTier] | None = ...,
+        deleted_folders: _abc.Iterable[_metadata_pb2.TierFolderRecord] | None = ...,
+        time_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "store", b"store"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "deleted_folders", b"deleted_folders", "error", b"error", "store", b"store", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeTierResponse: _TypeAlias = DescribeTierResponse  # noqa: Y015
+
+@_typing.final
+class TopicTier(_message.Message):
+    """The pointers of one topic."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    IS_ON_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    POINTERS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """Name of the topic."""
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    is_on: _builtins.bool
+    """The topic has `tier=on`."""
+    partitions: _builtins.int
+    """The number of partitions."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """UNKNOWN_TOPIC; absent on success."""
+
+    @_builtins.property
+    def pointers(self) -> _containers.RepeatedCompositeFieldContainer[_metadata_pb2.TierRecord]:
+        """The pointers of the partitions that have one, sorted by partition."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        name: _builtins.str = ...,
+        topic_id: _builtins.bytes = ...,
+        is_on: _builtins.bool = ...,
+        partitions: _builtins.int = ...,
+        pointers: _abc.Iterable[_metadata_pb2.TierRecord] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "is_on", b"is_on", "name", b"name", "partitions", b"partitions", "pointers", b"pointers", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TopicTier: _TypeAlias = TopicTier  # noqa: Y015
+
+@_typing.final
+class LeaseBackupRequest(_message.Message):
+    """Takes, renews or ends a backup lease."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LEASE_ID_FIELD_NUMBER: _builtins.int
+    DURATION_MS_FIELD_NUMBER: _builtins.int
+    IS_COMPLETE_FIELD_NUMBER: _builtins.int
+    lease_id: _builtins.bytes
+    """16 random bytes chosen by the client."""
+    duration_ms: _builtins.int
+    """How long the lease lasts from now, in ms: at most 30 minutes. 0 ends it."""
+    is_complete: _builtins.bool
+    """With a duration of 0: the backup has been written, and its time is recorded."""
+    def __init__(
+        self,
+        *,
+        lease_id: _builtins.bytes = ...,
+        duration_ms: _builtins.int = ...,
+        is_complete: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["duration_ms", b"duration_ms", "is_complete", b"is_complete", "lease_id", b"lease_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LeaseBackupRequest: _TypeAlias = LeaseBackupRequest  # noqa: Y015
+
+@_typing.final
+class LeaseBackupResponse(_message.Message):
+    """The lease after the request."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    EXPIRES_AT_MS_FIELD_NUMBER: _builtins.int
+    METADATA_INDEX_FIELD_NUMBER: _builtins.int
+    expires_at_ms: _builtins.int
+    """When the lease ends, by the coordinator's clock, in ms since 1970-01-01 UTC."""
+    metadata_index: _builtins.int
+    """The metadata index at which the change takes effect."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """Absent on success."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        expires_at_ms: _builtins.int = ...,
+        metadata_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "expires_at_ms", b"expires_at_ms", "metadata_index", b"metadata_index"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LeaseBackupResponse: _TypeAlias = LeaseBackupResponse  # noqa: Y015
+
+@_typing.final
+class AlterTiersRequest(_message.Message):
+    """A broker's changes to tiered storage."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BROKER_ID_FIELD_NUMBER: _builtins.int
+    BROKER_EPOCH_FIELD_NUMBER: _builtins.int
+    CHANGES_FIELD_NUMBER: _builtins.int
+    URL_FIELD_NUMBER: _builtins.int
+    MARKER_FIELD_NUMBER: _builtins.int
+    EMPTIED_FOLDERS_FIELD_NUMBER: _builtins.int
+    broker_id: _builtins.int
+    """The broker id, at least 1."""
+    broker_epoch: _builtins.int
+    """The epoch of the broker's current registration."""
+    url: _builtins.str
+    """The URL at which the broker wrote `marker` or emptied `emptied_folders`."""
+    marker: _builtins.str
+    """The name of a marker that the broker has written. It is ignored if the cluster has one."""
+    @_builtins.property
+    def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierChange]:
+        """Changes to partitions that it leads. Each partition may appear only once."""
+
+    @_builtins.property
+    def emptied_folders(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The folders of deleted topics that the broker has emptied."""
+
+    def __init__(
+        self,
+        *,
+        broker_id: _builtins.int = ...,
+        broker_epoch: _builtins.int = ...,
+        changes: _abc.Iterable[Global___TierChange] | None = ...,
+        url: _builtins.str = ...,
+        marker: _builtins.str = ...,
+        emptied_folders: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "changes", b"changes", "emptied_folders", b"emptied_folders", "marker", b"marker", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterTiersRequest: _TypeAlias = AlterTiersRequest  # noqa: Y015
+
+@_typing.final
+class TierChange(_message.Message):
+    """A change to one partition's pointer, which is created if there is none."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    LEADER_EPOCH_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    RELEASED_OFFSET_FIELD_NUMBER: _builtins.int
+    UPLOADED_FIELD_NUMBER: _builtins.int
+    ADOPTS_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    partition: _builtins.int
+    """The partition number, from 0."""
+    leader_epoch: _builtins.int
+    """The proposing leader's epoch."""
+    start_offset: _builtins.int
+    """Raises the pointer's start to this offset. If that is past the end, the end is raised too."""
+    released_offset: _builtins.int
+    """Raises the pointer's released offset to this one, which may not be past the end."""
+    adopts: _builtins.bool
+    """`uploaded` is the newest manifest that the leader found after a forced recovery, and may have any generation that
+    is not lower than the pointer's. Without `uploaded`, it found nothing newer. The leader epoch increases.
+    """
+    @_builtins.property
+    def uploaded(self) -> _metadata_pb2.TierRecord:
+        """The pointer to a new manifest, whose generation must be the next; absent = the manifest stays."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        leader_epoch: _builtins.int = ...,
+        start_offset: _builtins.int = ...,
+        released_offset: _builtins.int = ...,
+        uploaded: _metadata_pb2.TierRecord | None = ...,
+        adopts: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["uploaded", b"uploaded"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopts", b"adopts", "leader_epoch", b"leader_epoch", "partition", b"partition", "released_offset", b"released_offset", "start_offset", b"start_offset", "topic_id", b"topic_id", "uploaded", b"uploaded"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TierChange: _TypeAlias = TierChange  # noqa: Y015
+
+@_typing.final
+class AlterTiersResponse(_message.Message):
+    """The outcome for each partition."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ERROR_FIELD_NUMBER: _builtins.int
+    OUTCOMES_FIELD_NUMBER: _builtins.int
+    METADATA_INDEX_FIELD_NUMBER: _builtins.int
+    metadata_index: _builtins.int
+    """The metadata index at which the changes take effect."""
+    @_builtins.property
+    def error(self) -> _errors_pb2.Error:
+        """An error that failed the whole request, such as NOT_ACTIVE or STALE_BROKER_EPOCH. If absent, see `outcomes`."""
+
+    @_builtins.property
+    def outcomes(self) -> _containers.RepeatedCompositeFieldContainer[_errors_pb2.Error]:
+        """In request order. The code NONE means that the change was accepted."""
+
+    def __init__(
+        self,
+        *,
+        error: _errors_pb2.Error | None = ...,
+        outcomes: _abc.Iterable[_errors_pb2.Error] | None = ...,
+        metadata_index: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "metadata_index", b"metadata_index", "outcomes", b"outcomes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AlterTiersResponse: _TypeAlias = AlterTiersResponse  # noqa: Y015

@@ -241,6 +241,21 @@ class AdminServiceStub:
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsResponse.FromString,
                 _registered_method=True)
+        self.EnableTier = channel.unary_unary(
+                '/streamkeep.v1.AdminService/EnableTier',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.EnableTierRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.EnableTierResponse.FromString,
+                _registered_method=True)
+        self.DescribeTier = channel.unary_unary(
+                '/streamkeep.v1.AdminService/DescribeTier',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.DescribeTierRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.DescribeTierResponse.FromString,
+                _registered_method=True)
+        self.LeaseBackup = channel.unary_unary(
+                '/streamkeep.v1.AdminService/LeaseBackup',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.LeaseBackupRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.LeaseBackupResponse.FromString,
+                _registered_method=True)
 
 
 class AdminServiceServicer:
@@ -369,6 +384,27 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def EnableTier(self, request, context):
+        """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeTier(self, request, context):
+        """Returns the cluster's bucket and the pointers of partitions.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def LeaseBackup(self, request, context):
+        """Takes, renews or ends the lease under which a backup is made.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_AdminServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -456,6 +492,21 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.AlterMirrors,
                     request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterMirrorsResponse.SerializeToString,
+            ),
+            'EnableTier': grpc.unary_unary_rpc_method_handler(
+                    servicer.EnableTier,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.EnableTierRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.EnableTierResponse.SerializeToString,
+            ),
+            'DescribeTier': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeTier,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.DescribeTierRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.DescribeTierResponse.SerializeToString,
+            ),
+            'LeaseBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.LeaseBackup,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.LeaseBackupRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.LeaseBackupResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -929,6 +980,87 @@ class AdminService:
             metadata,
             _registered_method=True)
 
+    @staticmethod
+    def EnableTier(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.AdminService/EnableTier',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.EnableTierRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.EnableTierResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeTier(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.AdminService/DescribeTier',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.DescribeTierRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.DescribeTierResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LeaseBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.AdminService/LeaseBackup',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.LeaseBackupRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.LeaseBackupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
 
 class SessionServiceStub:
     """Served by the active coordinator, to brokers; others answer NOT_ACTIVE.
@@ -959,6 +1091,11 @@ class SessionServiceStub:
                 '/streamkeep.v1.SessionService/ReportReplicas',
                 request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.ReportReplicasRequest.SerializeToString,
                 response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.ReportReplicasResponse.FromString,
+                _registered_method=True)
+        self.AlterTiers = channel.unary_unary(
+                '/streamkeep.v1.SessionService/AlterTiers',
+                request_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersRequest.SerializeToString,
+                response_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersResponse.FromString,
                 _registered_method=True)
 
 
@@ -996,6 +1133,13 @@ class SessionServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AlterTiers(self, request, context):
+        """Commits a leader's uploads and deletions in tiered partitions.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_SessionServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -1018,6 +1162,11 @@ def add_SessionServiceServicer_to_server(servicer, server):
                     servicer.ReportReplicas,
                     request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.ReportReplicasRequest.FromString,
                     response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.ReportReplicasResponse.SerializeToString,
+            ),
+            'AlterTiers': grpc.unary_unary_rpc_method_handler(
+                    servicer.AlterTiers,
+                    request_deserializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersRequest.FromString,
+                    response_serializer=streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -1129,6 +1278,33 @@ class SessionService:
             '/streamkeep.v1.SessionService/ReportReplicas',
             streamkeep__proto_dot_v1_dot_coordinator__pb2.ReportReplicasRequest.SerializeToString,
             streamkeep__proto_dot_v1_dot_coordinator__pb2.ReportReplicasResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AlterTiers(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/streamkeep.v1.SessionService/AlterTiers',
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersRequest.SerializeToString,
+            streamkeep__proto_dot_v1_dot_coordinator__pb2.AlterTiersResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -119,6 +119,12 @@ class AdminServiceStub:
     """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
     epochs. Requires feature level 10.
     """
+    EnableTier: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.EnableTierRequest, _coordinator_pb2.EnableTierResponse]
+    """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14."""
+    DescribeTier: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTierRequest, _coordinator_pb2.DescribeTierResponse]
+    """Returns the cluster's bucket and the pointers of partitions."""
+    LeaseBackup: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.LeaseBackupRequest, _coordinator_pb2.LeaseBackupResponse]
+    """Takes, renews or ends the lease under which a backup is made."""
 
 @_typing.type_check_only
 class AdminServiceAsyncStub(AdminServiceStub):
@@ -165,6 +171,12 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Changes the mirror state of topics atomically, as a compare-and-set on their versions, and raises their leader
     epochs. Requires feature level 10.
     """
+    EnableTier: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.EnableTierRequest, _coordinator_pb2.EnableTierResponse]  # type: ignore[assignment]
+    """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14."""
+    DescribeTier: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.DescribeTierRequest, _coordinator_pb2.DescribeTierResponse]  # type: ignore[assignment]
+    """Returns the cluster's bucket and the pointers of partitions."""
+    LeaseBackup: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.LeaseBackupRequest, _coordinator_pb2.LeaseBackupResponse]  # type: ignore[assignment]
+    """Takes, renews or ends the lease under which a backup is made."""
 
 class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served to users. Only the active coordinator makes changes; the others answer NOT_ACTIVE. Any coordinator serves
@@ -311,6 +323,30 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         epochs. Requires feature level 10.
         """
 
+    @_abc_1.abstractmethod
+    def EnableTier(
+        self,
+        request: _coordinator_pb2.EnableTierRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.EnableTierResponse, _abc.Awaitable[_coordinator_pb2.EnableTierResponse]]:
+        """Names the cluster's bucket for tiered storage, or changes its delete delay. Requires feature level 14."""
+
+    @_abc_1.abstractmethod
+    def DescribeTier(
+        self,
+        request: _coordinator_pb2.DescribeTierRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.DescribeTierResponse, _abc.Awaitable[_coordinator_pb2.DescribeTierResponse]]:
+        """Returns the cluster's bucket and the pointers of partitions."""
+
+    @_abc_1.abstractmethod
+    def LeaseBackup(
+        self,
+        request: _coordinator_pb2.LeaseBackupRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.LeaseBackupResponse, _abc.Awaitable[_coordinator_pb2.LeaseBackupResponse]]:
+        """Takes, renews or ends the lease under which a backup is made."""
+
 def add_AdminServiceServicer_to_server(servicer: AdminServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class SessionServiceStub:
@@ -332,6 +368,8 @@ class SessionServiceStub:
     """Reports damaged replicas, and the log end offsets of replicas whose partition is waiting for a leader of last
     resort.
     """
+    AlterTiers: _grpc.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTiersRequest, _coordinator_pb2.AlterTiersResponse]
+    """Commits a leader's uploads and deletions in tiered partitions."""
 
 @_typing.type_check_only
 class SessionServiceAsyncStub(SessionServiceStub):
@@ -350,6 +388,8 @@ class SessionServiceAsyncStub(SessionServiceStub):
     """Reports damaged replicas, and the log end offsets of replicas whose partition is waiting for a leader of last
     resort.
     """
+    AlterTiers: _aio.UnaryUnaryMultiCallable[_coordinator_pb2.AlterTiersRequest, _coordinator_pb2.AlterTiersResponse]  # type: ignore[assignment]
+    """Commits a leader's uploads and deletions in tiered partitions."""
 
 class SessionServiceServicer(metaclass=_abc_1.ABCMeta):
     """Served by the active coordinator, to brokers; others answer NOT_ACTIVE."""
@@ -389,5 +429,13 @@ class SessionServiceServicer(metaclass=_abc_1.ABCMeta):
         """Reports damaged replicas, and the log end offsets of replicas whose partition is waiting for a leader of last
         resort.
         """
+
+    @_abc_1.abstractmethod
+    def AlterTiers(
+        self,
+        request: _coordinator_pb2.AlterTiersRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_coordinator_pb2.AlterTiersResponse, _abc.Awaitable[_coordinator_pb2.AlterTiersResponse]]:
+        """Commits a leader's uploads and deletions in tiered partitions."""
 
 def add_SessionServiceServicer_to_server(servicer: SessionServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

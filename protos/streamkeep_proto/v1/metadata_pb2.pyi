@@ -258,6 +258,9 @@ class MetadataRecord(_message.Message):
     QUOTA_FIELD_NUMBER: _builtins.int
     MIRROR_FIELD_NUMBER: _builtins.int
     KAFKA_CONFIG_FIELD_NUMBER: _builtins.int
+    TIER_STORE_FIELD_NUMBER: _builtins.int
+    TIER_FIELD_NUMBER: _builtins.int
+    TIER_FOLDER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def no_op(self) -> Global___NoOpRecord:
         """Marks the start of a term."""
@@ -344,6 +347,18 @@ class MetadataRecord(_message.Message):
         described to Kafka's clients. From feature level 11 on.
         """
 
+    @_builtins.property
+    def tier_store(self) -> Global___TierStoreRecord:
+        """The cluster's bucket and its backup leases. From feature level 14 on, as are the next two."""
+
+    @_builtins.property
+    def tier(self) -> Global___TierRecord:
+        """A partition's records in the bucket."""
+
+    @_builtins.property
+    def tier_folder(self) -> Global___TierFolderRecord:
+        """The folder of a deleted topic."""
+
     def __init__(
         self,
         *,
@@ -368,12 +383,15 @@ class MetadataRecord(_message.Message):
         quota: Global___QuotaRecord | None = ...,
         mirror: Global___MirrorRecord | None = ...,
         kafka_config: Global___SettingRecord | None = ...,
+        tier_store: Global___TierStoreRecord | None = ...,
+        tier: Global___TierRecord | None = ...,
+        tier_folder: Global___TierFolderRecord | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acl", b"acl", "acl_removed", b"acl_removed", "broker", b"broker", "broker_fenced", b"broker_fenced", "broker_removed", b"broker_removed", "cluster", b"cluster", "feature_level", b"feature_level", "kafka_config", b"kafka_config", "mirror", b"mirror", "no_op", b"no_op", "partition", b"partition", "partition_change", b"partition_change", "partition_changes", b"partition_changes", "partition_placement", b"partition_placement", "producer_ids", b"producer_ids", "quorum", b"quorum", "quota", b"quota", "record", b"record", "setting", b"setting", "tier", b"tier", "tier_folder", b"tier_folder", "tier_store", b"tier_store", "topic", b"topic", "topic_removed", b"topic_removed", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config"]  # noqa: Y015
+    _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["no_op", "cluster", "feature_level", "broker", "broker_fenced", "topic", "topic_removed", "partition", "partition_change", "setting", "producer_ids", "quorum", "partition_changes", "partition_placement", "broker_removed", "user", "acl", "acl_removed", "quota", "mirror", "kafka_config", "tier_store", "tier", "tier_folder"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
@@ -1429,3 +1447,201 @@ class MirrorPromotion(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MirrorPromotion: _TypeAlias = MirrorPromotion  # noqa: Y015
+
+@_typing.final
+class TierStoreRecord(_message.Message):
+    """Replaces the cluster's configuration of tiered storage."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    URL_FIELD_NUMBER: _builtins.int
+    MARKER_FIELD_NUMBER: _builtins.int
+    DELETE_DELAY_MS_FIELD_NUMBER: _builtins.int
+    LEASES_FIELD_NUMBER: _builtins.int
+    LAST_BACKUP_MS_FIELD_NUMBER: _builtins.int
+    url: _builtins.str
+    """The bucket and a prefix in it, without credentials: s3://, gs://, az:// or file://."""
+    marker: _builtins.str
+    """The name of the marker object in the cluster's folder; empty until a broker has written it."""
+    delete_delay_ms: _builtins.int
+    """How long objects stay in the bucket after the cluster has stopped using them, in ms."""
+    last_backup_ms: _builtins.int
+    """When the latest backup was completed, in ms since 1970-01-01 UTC; 0 = never."""
+    @_builtins.property
+    def leases(self) -> _containers.RepeatedCompositeFieldContainer[Global___BackupLease]:
+        """The backups in progress. Some may have expired."""
+
+    def __init__(
+        self,
+        *,
+        url: _builtins.str = ...,
+        marker: _builtins.str = ...,
+        delete_delay_ms: _builtins.int = ...,
+        leases: _abc.Iterable[Global___BackupLease] | None = ...,
+        last_backup_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["delete_delay_ms", b"delete_delay_ms", "last_backup_ms", b"last_backup_ms", "leases", b"leases", "marker", b"marker", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TierStoreRecord: _TypeAlias = TierStoreRecord  # noqa: Y015
+
+@_typing.final
+class BackupLease(_message.Message):
+    """Suspends retention, compaction and DeleteRecords in tiered topics while a backup is taken."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LEASE_ID_FIELD_NUMBER: _builtins.int
+    EXPIRES_AT_MS_FIELD_NUMBER: _builtins.int
+    lease_id: _builtins.bytes
+    """16 random bytes chosen by the client."""
+    expires_at_ms: _builtins.int
+    """When the lease ends, by the coordinator's clock, in ms since 1970-01-01 UTC."""
+    def __init__(
+        self,
+        *,
+        lease_id: _builtins.bytes = ...,
+        expires_at_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expires_at_ms", b"expires_at_ms", "lease_id", b"lease_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BackupLease: _TypeAlias = BackupLease  # noqa: Y015
+
+@_typing.final
+class TierRecord(_message.Message):
+    """Replaces a partition's pointer: the offsets that are in the bucket, and the manifest that lists their objects."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    GENERATION_FIELD_NUMBER: _builtins.int
+    MANIFEST_FIELD_NUMBER: _builtins.int
+    START_OFFSET_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
+    RELEASED_OFFSET_FIELD_NUMBER: _builtins.int
+    LAST_EPOCH_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    CLUSTER_EPOCH_FIELD_NUMBER: _builtins.int
+    COMMITTED_AT_MS_FIELD_NUMBER: _builtins.int
+    IS_BACKUP_ONLY_FIELD_NUMBER: _builtins.int
+    OUTCOMES_FIELD_NUMBER: _builtins.int
+    topic_id: _builtins.bytes
+    """The topic id, 16 bytes."""
+    partition: _builtins.int
+    """The partition number, from 0."""
+    generation: _builtins.int
+    """The generation of the manifest; 0 = there is none yet."""
+    manifest: _builtins.str
+    """The manifest's name in the partition's folder. Only its records from start_offset to end_offset count."""
+    start_offset: _builtins.int
+    """The partition's first readable offset. It is never above end_offset."""
+    end_offset: _builtins.int
+    """The offset after the last record in the bucket."""
+    released_offset: _builtins.int
+    """Replicas may remove their segments below this offset. It is between start_offset and end_offset."""
+    last_epoch: _builtins.int
+    """The leader epoch of the record before end_offset; 0 = unknown."""
+    size_bytes: _builtins.int
+    """The size of the manifest's objects."""
+    cluster_epoch: _builtins.int
+    """The cluster epoch in which the pointer was last known to be the newest."""
+    committed_at_ms: _builtins.int
+    """When the manifest was committed, by the coordinator's clock, in ms since 1970-01-01 UTC."""
+    is_backup_only: _builtins.bool
+    """The topic is, or was, compacted. Its log stays whole on disk, and reads and elections ignore this pointer."""
+    @_builtins.property
+    def outcomes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TierOutcome]:
+        """The transactions that have records below end_offset and their marker at or above it."""
+
+    def __init__(
+        self,
+        *,
+        topic_id: _builtins.bytes = ...,
+        partition: _builtins.int = ...,
+        generation: _builtins.int = ...,
+        manifest: _builtins.str = ...,
+        start_offset: _builtins.int = ...,
+        end_offset: _builtins.int = ...,
+        released_offset: _builtins.int = ...,
+        last_epoch: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+        cluster_epoch: _builtins.int = ...,
+        committed_at_ms: _builtins.int = ...,
+        is_backup_only: _builtins.bool = ...,
+        outcomes: _abc.Iterable[Global___TierOutcome] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_epoch", b"cluster_epoch", "committed_at_ms", b"committed_at_ms", "end_offset", b"end_offset", "generation", b"generation", "is_backup_only", b"is_backup_only", "last_epoch", b"last_epoch", "manifest", b"manifest", "outcomes", b"outcomes", "partition", b"partition", "released_offset", b"released_offset", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TierRecord: _TypeAlias = TierRecord  # noqa: Y015
+
+@_typing.final
+class TierOutcome(_message.Message):
+    """How a transaction ended whose marker is not in the bucket yet."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRODUCER_ID_FIELD_NUMBER: _builtins.int
+    PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    IS_ABORTED_FIELD_NUMBER: _builtins.int
+    producer_id: _builtins.int
+    """The producer id, at least 1."""
+    producer_epoch: _builtins.int
+    """The producer epoch of its records."""
+    first_offset: _builtins.int
+    """The offset of its first record."""
+    is_aborted: _builtins.bool
+    """True if it was aborted, and false if it was committed."""
+    def __init__(
+        self,
+        *,
+        producer_id: _builtins.int = ...,
+        producer_epoch: _builtins.int = ...,
+        first_offset: _builtins.int = ...,
+        is_aborted: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_offset", b"first_offset", "is_aborted", b"is_aborted", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TierOutcome: _TypeAlias = TierOutcome  # noqa: Y015
+
+@_typing.final
+class TierFolderRecord(_message.Message):
+    """The folder of a deleted topic, which is emptied after the delete delay."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FOLDER_FIELD_NUMBER: _builtins.int
+    DELETED_AT_MS_FIELD_NUMBER: _builtins.int
+    folder: _builtins.str
+    """The folder's name in the cluster's folder."""
+    deleted_at_ms: _builtins.int
+    """When the topic was deleted, in ms since 1970-01-01 UTC; 0 = the folder has been emptied, and is forgotten."""
+    def __init__(
+        self,
+        *,
+        folder: _builtins.str = ...,
+        deleted_at_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleted_at_ms", b"deleted_at_ms", "folder", b"folder"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TierFolderRecord: _TypeAlias = TierFolderRecord  # noqa: Y015

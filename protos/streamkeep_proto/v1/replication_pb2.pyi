@@ -320,6 +320,7 @@ class FollowEnd(_message.Message):
     RESTART_OFFSET_FIELD_NUMBER: _builtins.int
     BEHIND_FIELD_NUMBER: _builtins.int
     CAUGHT_UP_FIELD_NUMBER: _builtins.int
+    PRODUCER_SNAPSHOT_FIELD_NUMBER: _builtins.int
     restart_offset: _builtins.int
     """The leader no longer has the records that the follower needs. The follower discards its log and restarts,
     empty, at this offset.
@@ -328,6 +329,10 @@ class FollowEnd(_message.Message):
     """The follower is too far behind for the live stream, and must subscribe on the catch-up stream."""
     caught_up: _builtins.bool
     """The follower has nearly caught up, and must subscribe on the live stream."""
+    producer_snapshot: _builtins.bytes
+    """When the follower of a tiered partition must restart empty: the producer snapshot of that offset, as a
+    `.snapshot` file holds it. Empty if the leader has none.
+    """
     @_builtins.property
     def error(self) -> _errors_pb2.Error:
         """The leader cannot serve it: NOT_LEADER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, CORRUPT_LOG and so on."""
@@ -346,10 +351,11 @@ class FollowEnd(_message.Message):
         restart_offset: _builtins.int = ...,
         behind: _builtins.bool = ...,
         caught_up: _builtins.bool = ...,
+        producer_snapshot: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "caught_up", b"caught_up", "diverged", b"diverged", "end", b"end", "error", b"error", "restart_offset", b"restart_offset"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "caught_up", b"caught_up", "diverged", b"diverged", "end", b"end", "error", b"error", "restart_offset", b"restart_offset"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["behind", b"behind", "caught_up", b"caught_up", "diverged", b"diverged", "end", b"end", "error", b"error", "producer_snapshot", b"producer_snapshot", "restart_offset", b"restart_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_end: _TypeAlias = _typing.Literal["error", "diverged", "restart_offset", "behind", "caught_up"]  # noqa: Y015
     _WhichOneofArgType_end: _TypeAlias = _typing.Literal["end", b"end"]  # noqa: Y015

@@ -1,0 +1,77 @@
+"""The names of folders and objects in a bucket. A key is a folder, a slash and a name.
+
+Every attempt to write draws a new random token, so no name ever has two contents.
+"""
+
+from __future__ import annotations
+
+import re
+from random import Random
+from typing import Final, NamedTuple
+
+BACKUPS_FOLDER: Final = "backups"
+NO_PARENT: Final = "0" * 16
+
+_OBJECT: Final = re.compile(r"(?a)\d{20}-(\d{1,19})-[0-9a-f]{16}\.log")
+_MANIFEST: Final = re.compile(r"(?a)(\d{1,19})-([0-9a-f]{16})-([0-9a-f]{16})-(\d{1,19})\.manifest")
+_MARKER: Final = re.compile(r"[0-9a-f]{16}\.marker")
+_LONGEST_TOPIC: Final = 200
+"""File systems allow 255 bytes in a name."""
+
+
+class ManifestName(NamedTuple):
+    """The parts of a manifest's name, from which a listing alone shows a partition's history.
+
+    `parent` is the token of the manifest that this one replaces, and `parent_ms` is when that was committed.
+    """
+
+    generation: int
+    token: str
+    parent: str
+    parent_ms: int
+
+    def __str__(self) -> str:
+        return f"{self.generation}-{self.token}-{self.parent}-{self.parent_ms}.manifest"
+
+
+def new_token(random: Random) -> str:
+    return random.randbytes(8).hex()
+
+
+def topic_folder_name(topic: str, topic_id: bytes) -> str:
+    """Return the name of a topic's folder in the cluster's folder."""
+    # A recreated topic may have the same first eight bytes in its id, so the name has all 16.
+    return f"{topic[:_LONGEST_TOPIC]}-{topic_id.hex()}"
+
+
+def partition_folder(cluster_id: str, topic: str, topic_id: bytes, partition: int) -> str:
+    """Return the folder of a partition's objects and manifests, without a slash at the end."""
+    return f"{cluster_id}/{topic_folder_name(topic, topic_id)}/{partition}"
+
+
+def object_name(base_offset: int, generation: int, token: str) -> str:
+    return f"{base_offset:020}-{generation}-{token}.log"
+
+
+def marker_name(token: str) -> str:
+    return f"{token}.marker"
+
+
+def is_marker_name(name: str) -> bool:
+    return _MARKER.fullmatch(name) is not None
+
+
+def is_object_name(name: str) -> bool:
+    return _OBJECT.fullmatch(name) is not None
+
+
+def parse_manifest_name(name: str) -> ManifestName | None:
+    """Return the parts of a manifest's name, or None if it is not one."""
+    match = _MANIFEST.fullmatch(name)
+    return None if match is None else ManifestName(int(match[1]), match[2], match[3], int(match[4]))
+
+
+def generation_of(name: str) -> int | None:
+    """Return the generation for which an object or manifest was written, or None for any other name."""
+    match = _OBJECT.fullmatch(name) or _MANIFEST.fullmatch(name)
+    return None if match is None else int(match[1])
