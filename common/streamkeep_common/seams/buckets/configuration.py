@@ -83,11 +83,11 @@ def parse_options(text: str) -> dict[str, str]:
     for name, value in options.items():
         if name not in known:
             raise ValueError(
-                f"tier_options accepts only {', '.join(sorted(known))}; keys belong in the environment "
-                "or in the file that tier_credentials names"
+                f"tier_options accepts only {', '.join(sorted(known))}; keys belong in the "
+                "environment or in the file that tier_credentials names"
             )
         if name.endswith(("endpoint", "_url")) and not _URL.fullmatch(value):
-            raise ValueError(f"tier_options: {name} must be a URL such as https://host:9000, without keys")
+            raise ValueError(f"tier_options: {name} must be a plain URL such as https://host:9000")
     return options
 
 
