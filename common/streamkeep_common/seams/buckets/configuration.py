@@ -95,7 +95,7 @@ def check_credentials(text: str) -> None:
     """Raise ValueError unless the text says where the keys are."""
     if text not in (ENVIRONMENT, MACHINE) and not re.fullmatch(r"\.{0,2}/[^=\n]+", text):
         raise ValueError(
-            f"tier_credentials must be {ENVIRONMENT}, {MACHINE} or the path of a file, starting with / or ./; "
+            f"tier_credentials must be {ENVIRONMENT}, {MACHINE} or a path that starts with / or ./; "
             "it never holds the keys themselves"
         )
 
