@@ -3,12 +3,15 @@
 Under an open load, group commit spends any CPU time that is saved on smaller groups, which hides the saving.
 Here the batching is fixed. One request carries 1 or 32 batches of one record, and the next follows when all
 of them are acknowledged and consumed. The two sizes give the cost per round and the cost per batch.
+drivers/lockstep_clients.py then measures the SDK's producer and consumer in the same way.
 """
 
 import argparse
 import asyncio
 import operator
+import os
 import statistics
+import subprocess
 import time
 from collections import Counter
 from contextlib import AsyncExitStack, ExitStack
@@ -24,6 +27,7 @@ from streamkeep_common.seams.tcp import TcpNetwork
 from streamkeep_proto.v1.broker_pb2 import READ_COMMITTED, FetchRequest, FindRecordPortRequest, ProduceRequest
 from streamkeep_proto.v1.records_pb2 import RecordBatch, Records
 from tests.bench.__main__ import WORK
+from tests.bench.driver import DRIVERS
 from tests.bench.peers.release import RELEASE, Release
 from tests.bench.peers.streamkeep import Streamkeep
 
@@ -156,6 +160,45 @@ async def compare(systems, rounds):
     return dict(zip(systems, zip(*costs, strict=True), strict=True))
 
 
+def start_clients(system, stack):
+    """Start the system's own SDK, and return a function that runs rounds and returns both clients' costs."""
+    environment = {**os.environ, **system.variables} if isinstance(system, Release) else None
+    command = [system.python, DRIVERS / "lockstep_clients.py", system.bootstrap, "lockstep"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    clients = stack.enter_context(subprocess.Popen(command, env=environment, **pipes))
+
+    def run(batches, rounds):
+        print(batches, rounds, file=clients.stdin, flush=True)
+        if not (line := clients.stdout.readline()):
+            raise SystemExit("the SDK's clients failed")
+        return [float(each) / rounds for each in line.split()]
+
+    return run
+
+
+def measure_clients(runs):
+    """Return what each SDK's producer and consumer spend on a round and on a batch, in that order."""
+    costs_us = {}
+    for batches, requests in REQUESTS.items():
+        turns = [[run(batches, TURN) for run in runs] for _ in range(requests // TURN)]
+        costs_us[batches] = [
+            [statistics.median(each) for each in zip(*own, strict=True)] for own in zip(*turns, strict=True)
+        ]
+    costs = []
+    for ones_us, manys_us in zip(costs_us[1], costs_us[MANY], strict=True):
+        batches_us = [(many - one) / (MANY - 1) for one, many in zip(ones_us, manys_us, strict=True)]
+        costs.append([*map(operator.sub, ones_us, batches_us), *batches_us])
+    return costs
+
+
+def report_clients(names, rounds):
+    labels = [f"the {who}, {unit}" for unit in ("a round", "a batch") for who in ("producer", "consumer")]
+    for index, label in enumerate(labels):
+        costs_us = [statistics.median(each[index] for each in own) for own in zip(*rounds, strict=True)]
+        ratio = f", {costs_us[0] / costs_us[1]:.2f} of {RELEASE}'s" if RELEASE in names else ""
+        print(f"{label}: {costs_us[0]:.0f} µs{ratio}")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=7)
@@ -169,6 +212,8 @@ def main():
             stack.callback(system.stop)
             system.start()
         costs = asyncio.run(compare(systems, arguments.rounds))
+        runs = [start_clients(system, stack) for system in systems.values()]
+        client_costs = [measure_clients(runs) for _ in range(arguments.rounds // 2 + 1)]
     for name, rounds in costs.items():
         print(f"{name:10} {Cost(*map(statistics.median, zip(*rounds, strict=True)))}")
     if RELEASE in costs:
@@ -176,6 +221,7 @@ def main():
             ratios = [ours[index] / theirs[index] for ours, theirs in zip(*costs.values(), strict=True)]
             spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
             print(f"{what}, relative to {RELEASE}: {statistics.median(ratios):.2f} ({spread})")
+    report_clients(systems, client_costs)
 
 
 if __name__ == "__main__":

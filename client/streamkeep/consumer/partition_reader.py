@@ -151,7 +151,7 @@ class PartitionReader:
         is_committed = self._isolation == READ_COMMITTED
         self.end_offset = fetched.last_stable_offset if is_committed else fetched.high_watermark
         aborted = _aborted_batches(fetched)
-        for batch in fetched.data.batches:
+        for batch in fetched.data.batches[:]:
             payload = batch.records
             next_offset = batch.base_offset + batch.last_offset_delta + 1
             try:

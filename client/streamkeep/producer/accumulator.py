@@ -107,6 +107,10 @@ class PartitionQueue:
     def is_empty(self) -> bool:
         return self.open is None and not self.sequencer.pending
 
+    def has_unsent(self) -> bool:
+        """Whether any batch, open or closed, is not in flight."""
+        return self.open is not None or self.sequencer.in_flight < len(self.sequencer.pending)
+
     @property
     def opened_s(self) -> float:
         """Return when the oldest batch that is neither acknowledged nor failed was opened, or infinity if

@@ -127,7 +127,8 @@ class Dispatch:
         if not sent:
             return None
         for entry in sent:
-            self._ready[entry.queue] = None  # Move it to the back, so that queues take turns.
+            if entry.queue.has_unsent():
+                self._ready[entry.queue] = None  # Move it to the back, so that queues take turns.
         self._last_request_id += 1
         self._unanswered[self._last_request_id] = {(e.queue.topic_id, e.queue.partition): e for e in sent}
         return self._last_request_id, sent

@@ -21,7 +21,7 @@ from streamkeep_common.reconnecting import Reconnecting
 from streamkeep_common.records import Codec, EncodedBatch
 from streamkeep_common.seams.network import ClientStream, Pieces
 from streamkeep_common.tasks import start_task
-from streamkeep_common.wire import field
+from streamkeep_common.wire import tag, varint
 from streamkeep_proto.v1.broker_pb2 import (
     InitProducerRequest,
     PartitionBatch,
@@ -32,6 +32,10 @@ from streamkeep_proto.v1.broker_pb2 import (
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 _logger = get_logger(__name__)
+
+_BATCHES = tag(ProduceRequest.BATCHES_FIELD_NUMBER)
+_BATCH = tag(PartitionBatch.BATCH_FIELD_NUMBER)
+_RECORDS = tag(RecordBatch.RECORDS_FIELD_NUMBER)
 
 
 class ProduceEvents(Protocol):
@@ -222,6 +226,7 @@ class ProduceLink:
 
 def _partition_batch(where: PartitionBatch, batch: EncodedBatch) -> tuple[bytes, ...]:
     """Serialize one batch of a request as protobuf would, but without copying the records."""
-    records = field(RecordBatch.RECORDS_FIELD_NUMBER, *batch.records)
-    message = field(PartitionBatch.BATCH_FIELD_NUMBER, batch.envelope.SerializeToString(), *records)
-    return field(ProduceRequest.BATCHES_FIELD_NUMBER, where.SerializeToString(), *message)
+    size = sum(map(len, batch.records))
+    head = batch.envelope.SerializeToString() + _RECORDS + varint(size)
+    head = where.SerializeToString() + _BATCH + varint(len(head) + size) + head
+    return (_BATCHES + varint(len(head) + size) + head, *batch.records)

@@ -769,8 +769,8 @@ class Producer(Generic[K, V]):
         size = record_size(value, key, pairs)
         check_size(size, self._max_record_bytes)
         queue = buffer.queue_for(key, partition, size)
-        if queue.opens_batch(size):
-            self._now_ms = _STALE
+        if self._now_ms != _STALE and queue.opens_batch(size):
+            self._now_ms = self._clock.now_ms()
         now_ms = self._read_clock()
         batch = queue.room_for(size, now_ms, self._clock.monotonic())
         if batch is None:

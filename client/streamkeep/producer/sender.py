@@ -200,7 +200,8 @@ class Sender:
         batch.receipt.acknowledge(batch.first_index, batch.record_count, base_offset)
         batch.encoded = None  # Free the memory, because the producer may still refer to this batch.
         self._pool.give(batch.reserved)
-        self._offer(sent.queue)
+        if sent.queue.has_unsent():
+            self._offer(sent.queue)
 
     def _refused(self, sent: Sent, action: Action, error: StreamkeepError) -> None:
         """Handle a broker's error for a batch by retrying, splitting, renumbering or failing the batch, as

@@ -79,7 +79,7 @@ class Sequencer:
 
     def has_next(self) -> bool:
         """Whether `take_next` would return a batch."""
-        return self.in_flight < min(self._window(), len(self.pending))
+        return self.in_flight < len(self.pending) and (not self.in_flight or self.in_flight < self._window())
 
     def has_room(self) -> bool:
         """Return whether a newly closed batch could be sent immediately: all closed batches are in flight,

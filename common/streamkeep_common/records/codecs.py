@@ -43,12 +43,15 @@ class Codec(IntEnum):
     ZSTD = 4
 
 
+_CODECS = {codec.value: codec for codec in Codec}
+
+
 def codec_of(attributes: int) -> Codec:
     """Return the codec in a batch's attributes. Raises UnknownCodecError for an unknown number."""
     number = attributes & CODEC_MASK
     try:
-        return Codec(number)
-    except ValueError:
+        return _CODECS[number]
+    except KeyError:
         raise UnknownCodecError(f"the batch is compressed with unknown codec {number}") from None
 
 

@@ -65,7 +65,7 @@ def decode_batch(
         _with_nulls(records.keys, records.null_keys) if records.keys else None,
         offsets,
         _timestamps(batch, records),
-        _take_headers(records.headers, null_headers=null_headers),
+        _take_headers(records.headers, null_headers=null_headers) if records.headers else {},
     )
 
 
@@ -91,7 +91,6 @@ def _take_headers(
 
 
 def _pairs(entry: RecordHeaders, *, null_headers: bool) -> list[tuple[str, bytes]]:
-    # Slicing a repeated field is faster than iterating over it.
     pairs = list(zip(entry.names[:], entry.values[:], strict=True))
     for place in entry.null_values if null_headers else ():
         pairs[place] = (entry.names[place], None)  # type: ignore[assignment]  # the caller asked for None
@@ -99,8 +98,8 @@ def _pairs(entry: RecordHeaders, *, null_headers: bool) -> list[tuple[str, bytes
 
 
 def _with_nulls(column: Sequence[bytes], nulls: Sequence[int]) -> list[bytes | None]:
-    items: list[bytes | None] = list(column)
-    for index in nulls:
+    items: list[bytes | None] = [*column[:]]  # Slicing a repeated field is faster than iterating over it.
+    for index in nulls or ():
         items[index] = None
     return items
 
@@ -120,7 +119,7 @@ def _offsets(batch: RecordBatch, records: Records) -> Sequence[int]:
     The offsets are consecutive, unless compaction has removed some or all of the records.
     """
     base_offset, last_delta = batch.base_offset, batch.last_offset_delta
-    deltas = list(records.offset_deltas)
+    deltas = records.offset_deltas[:]
     if not deltas:
         if not batch.record_count:
             return ()

@@ -21,6 +21,7 @@ from streamkeep_common.limits import (
 from streamkeep_common.records.codecs import Codec, compress
 from streamkeep_common.records.frame import FRAME_HEADER_BYTES, TRANSACTIONAL, produced_values, records_crc
 from streamkeep_common.records.timestamps import Timestamps
+from streamkeep_common.wire import field
 from streamkeep_proto.v1.records_pb2 import RecordBatch, RecordHeaders, Records
 
 Headers = Sequence[tuple[str, bytes | None]]
@@ -74,7 +75,9 @@ def encode_batch(
     count = len(values)
     _check_columns(count, keys, timestamps_ms, headers)
     base_timestamp_ms, max_timestamp_ms, deltas = split_timestamps(timestamps_ms, count)
-    records = serialize_records(values, keys, deltas, headers)
+    is_lone = count == 1 and not headers
+    lone = _serialize_lone(values[0], None if keys is None else keys[0]) if is_lone else None
+    records = lone or serialize_records(values, keys, deltas, headers)
     if codec is not Codec.NONE:
         records = [compress(codec, b"".join(records))]
     size = FRAME_HEADER_BYTES + sum(map(len, records))
@@ -104,7 +107,7 @@ def _check_columns(
         raise ValueError(f"a batch must have 1 to {MAX_RECORDS_PER_BATCH} records, not {count}")
     if keys is not None and len(keys) != count:
         raise ValueError(f"{len(keys)} keys for {count} values: give exactly one key per value")
-    if isinstance(timestamps_ms, Sequence) and len(timestamps_ms) != count:
+    if not isinstance(timestamps_ms, (Timestamps, int)) and len(timestamps_ms) != count:
         raise ValueError(f"{len(timestamps_ms)} timestamps for {count} values")
     if headers:
         _check_headers(headers, count)
@@ -136,6 +139,15 @@ def split_timestamps(given: Sequence[int] | int | Timestamps, count: int) -> tup
             f"a timestamp must be 0 to {MAX_TIMESTAMP_MS} ms, not {lowest if lowest < 0 else highest}"
         )
     return timestamps[0], highest, [] if lowest == highest else timestamps.deltas(count)
+
+
+def _serialize_lone(value: object, key: object) -> list[bytes] | None:
+    """Serialize a batch of one plain record, which many small producers send, or return None for another."""
+    if not isinstance(value, bytes) or not (key is None or isinstance(key, bytes)):
+        return None
+    keys = () if key is None else field(Records.KEYS_FIELD_NUMBER, key)
+    records = b"".join((*keys, *field(Records.VALUES_FIELD_NUMBER, value)))
+    return [records] if len(records) <= MAX_RECORDS_BYTES else None
 
 
 def serialize_records(

@@ -71,6 +71,14 @@ def test_serializing_in_pieces_gives_the_bytes_of_one_message(size: int) -> None
     assert batch.records == whole.SerializeToString()
 
 
+@pytest.mark.parametrize("key", [None, b"", b"k", bytes(200)], ids=["null", "empty", "short", "long"])
+@pytest.mark.parametrize("size", [0, 127, 128, 20_000])
+def test_a_batch_of_one_record_has_the_bytes_that_protobuf_writes(key, size):
+    batch = encode_batch(values=[bytes(size)], keys=[key], timestamps_ms=5, **PRODUCER)
+    whole = Records(keys=[] if key is None else [key], values=[bytes(size)])
+    assert batch.records == whole.SerializeToString()
+
+
 def test_any_sequence_will_do_as_a_column() -> None:
     batch = encode_batch(values=(b"a", b"b"), keys=(b"k", None), timestamps_ms=range(5, 7), **PRODUCER)
     assert batch == encode_batch(values=[b"a", b"b"], keys=[b"k", None], timestamps_ms=[5, 6], **PRODUCER)
