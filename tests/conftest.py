@@ -10,6 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 SLOW_SUITES = ("tests/simulated/", "tests/integration/", "tests/security/")
+REAL_TIME_CONTRACTS = "tests/simulated/contracts/"
 
 # No deadline: on a busy machine a slow example says nothing about the code. The suite tries the same inputs
 # every time; `make fuzz` looks for new ones.
@@ -30,12 +31,18 @@ def pytest_xdist_auto_num_workers() -> Generator[None, int, int]:
     return (yield) + 1
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "virtual_time: never waits for real time; CI runs it at low priority")
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Mark the tests of the slow suites, before `-m` selects by marks."""
     for item in items:
         if item.nodeid.startswith(SLOW_SUITES):
             item.add_marker("slow")
+        if item.nodeid.startswith("tests/simulated/") and not item.nodeid.startswith(REAL_TIME_CONTRACTS):
+            item.add_marker("virtual_time")
 
 
 def pytest_collection_finish() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 
-from tests.support.source import Module, called_names, dotted, imported_names, modules, modules_around
+from tests.support.source import Module, called_names, dotted, imported_names, modules, modules_around, nodes
 
 BANNED = {
     r"time\.(time|time_ns|monotonic|monotonic_ns|perf_counter|sleep)": "take a Clock in the constructor",
@@ -30,6 +30,7 @@ NEVER = {
     r"os\.(system|popen)": "start a process without a shell",
     r"os\.fork": "spawn: gRPC does not survive a fork",
 }
+ANY_BANNED = re.compile("|".join(BANNED | NEVER))
 
 # The edges, where the seams are made of the real thing.
 EDGES = (
@@ -62,6 +63,7 @@ def test_nothing_goes_past_the_seams() -> None:
         f"{module.name}:{line} calls {name}: {instead}"
         for module in modules()
         for line, name in called_names(module.tree)
+        if ANY_BANNED.fullmatch(name)
         for pattern, instead in (NEVER if is_edge(module) else BANNED | NEVER).items()
         if re.fullmatch(pattern, name)
     ]
@@ -78,7 +80,7 @@ def test_only_the_clock_sleeps() -> None:
         f"{module.name}:{call.lineno}"
         for module in modules()
         if not is_edge(module)
-        for call in ast.walk(module.tree)
+        for call in nodes(module.tree)
         if isinstance(call, ast.Call)
         and dotted(call.func) == "asyncio.sleep"
         and ast.unparse(call.args[0]) != "0"
@@ -108,7 +110,7 @@ def test_nothing_is_raised_from_a_handler_of_groups() -> None:
     found = [
         f"{module.name}:{node.lineno}"
         for module in [*modules(), *modules_around()]
-        for handlers in ast.walk(module.tree)
+        for handlers in nodes(module.tree)
         if isinstance(handlers, ast.TryStar)
         for handler in handlers.handlers
         for node in ast.walk(handler)
@@ -133,7 +135,7 @@ def test_no_test_uses_an_ephemeral_port_after_closing_its_socket() -> None:
         f"{module.name}:{node.lineno}"
         for module in modules_around()
         if re.search("getsockname|unused_", module.text)
-        for node in ast.walk(module.tree)
+        for node in nodes(module.tree)
         if _returns_a_closed_port(node)
         or (isinstance(node, ast.arg) and re.match(r"unused_(tcp|udp)_port", node.arg))
     ]

@@ -3,7 +3,7 @@
 import ast
 import re
 
-from tests.support.source import imported_names, modules
+from tests.support.source import imported_names, modules, nodes
 
 MODULES = {"ctypes", "fcntl", "grp", "msvcrt", "psutil", "pwd", "resource", "termios"}
 NAMES = re.compile(r"epoll|eventfd|fdatasync|fsync|pidfd_\w+|posix_f\w+|RWF_\w+|sched_\w+|syncfs")
@@ -28,7 +28,7 @@ PLATFORM_MODULES = {
 
 def platform_uses(tree):
     yield from (name for _, name in imported_names(tree) if name.partition(".")[0] in MODULES)
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Attribute) and NAMES.fullmatch(node.attr):
             yield node.attr
         elif isinstance(node, ast.Constant) and isinstance(node.value, str) and TEXTS.fullmatch(node.value):

@@ -9,9 +9,15 @@ from tests.support.source import functions, modules, modules_around
 MAX_FUNCTION_LINES = 40
 
 
+def body_lines(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
+    """The signature and the docstring do not count, so that neither is shortened to fit."""
+    body = function.body[1:] if ast.get_docstring(function) else function.body
+    return function.end_lineno - body[0].lineno + 1 if body else 0
+
+
 def test_a_function_fits_on_a_screen() -> None:
     lines = {
-        f"{module.name}:{node.lineno} {node.name}": (node.end_lineno or node.lineno) - node.lineno + 1
+        f"{module.name}:{node.lineno} {node.name}": body_lines(node)
         for module in [*modules(), *modules_around()]
         for node in functions(module.tree)
     }

@@ -2,7 +2,7 @@
 it.
 
 It makes a cluster of three nodes in namespaces of this machine, or uses that of KUBECONFIG, whose nodes
-need the image streamkeep:0.2.0.dev0. TRIALS=all tries everything, and takes about twelve minutes;
+need the image streamkeep:VERSION. TRIALS=all tries everything, and takes about twelve minutes;
 STRICT=1 fails if a stall is longer than it may be on a machine that does nothing else.
 """
 
@@ -19,9 +19,8 @@ from tests.kubernetes import changes, container, orderly, replicas, used
 from tests.kubernetes.client import Client, Step
 from tests.kubernetes.cluster import FOLDER, Cluster, KubectlError, OwnKubernetes, UsersKubernetes, say
 from tests.kubernetes.connect import connect
-from tests.kubernetes.image import Builder
+from tests.kubernetes.image import TAG, Builder
 from tests.kubernetes.misuse import misuse
-from tests.kubernetes.orderly import TAG
 from tests.kubernetes.random_uid import random_uid
 from tests.kubernetes.security import security
 
@@ -73,7 +72,7 @@ def _one_container() -> None:
     OwnKubernetes().install()
     builder = Builder(FOLDER / "images")
     say("building the image")
-    builder.build(TAG)
+    builder.build_layers(TAG)
     with builder.command(TAG, "dev") as command:
         container.check(command)
     say("one container served Kafka's clients, the SDK, the registry and the console")

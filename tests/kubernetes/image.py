@@ -8,11 +8,15 @@ import json
 import os
 import shutil
 import subprocess
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.kubernetes.cluster import FOLDER
+
 ROOT = Path(__file__).parents[2]
+TAG = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 DOCKERFILE = ROOT / "deploy" / "docker" / "Dockerfile"
 BASE = "docker.io/library/python:3.11-slim"
 COMPILER = "docker.io/library/python:3.11"
@@ -32,6 +36,11 @@ class Builder:
 
     def build(self, tag: str) -> Path:
         """The image in an archive."""
+        self.build_layers(tag)
+        return self._archive(tag)
+
+    def build_layers(self, tag: str) -> None:
+        """The image in the storage, where the next build finds its layers."""
         present = self._buildah("images", "--format", "{{.Name}}:{{.Tag}}").split()
         for name, packages in ((BASE, BASE_PACKAGES), (COMPILER, COMPILER_PACKAGES)):
             if name not in present:
@@ -41,7 +50,6 @@ class Builder:
             *("--volume", "/etc/ssl/certs:/etc/ssl/certs:ro", "--build-arg", f"SSL_CERT_FILE={CERTIFICATES}"),
             *("--file", str(DOCKERFILE), "--tag", f"{IMAGE}:{tag}", str(ROOT)),
         )
-        return self._archive(tag)
 
     def build_with_lower_level(self, base_tag: str, tag: str) -> Path:
         """The same image, but for the highest feature level that it knows: one less. Stands for the build
@@ -118,3 +126,7 @@ class Builder:
                 f"buildah {arguments[0]} failed:\n{done.stdout[-2000:]}\n{done.stderr[-4000:]}"
             )
         return done.stdout
+
+
+if __name__ == "__main__":
+    Builder(FOLDER / "images").build_layers(TAG)

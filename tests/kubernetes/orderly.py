@@ -13,10 +13,10 @@ from pathlib import Path
 from tests.kubernetes import certificates
 from tests.kubernetes.client import DETOUR, Client
 from tests.kubernetes.cluster import CLOCK, NAMESPACE, Cluster, say
+from tests.kubernetes.image import TAG
 
 ROOT = Path(__file__).parents[2]
 OVERLAYS = "deploy/k8s/overlays"
-TAG = "0.2.0.dev0"
 """Of the image that the overlays name."""
 ORDERLY_S = 2.0
 FORCED_S = 5.0

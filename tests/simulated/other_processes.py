@@ -21,7 +21,6 @@ def printed_in_two_processes(program: str) -> list[list[str]]:
             capture_output=True,
             text=True,
             check=True,
-            timeout=300,
         ).stdout.split()
         for hash_seed in ("1", "2")
     ]

@@ -46,9 +46,15 @@ def _read(*roots: str) -> list[Module]:
     return found
 
 
+@cache
+def nodes(tree: ast.AST) -> tuple[ast.AST, ...]:
+    """As `ast.walk`, which takes seconds for the whole source."""
+    return tuple(ast.walk(tree))
+
+
 def imported_names(tree: ast.AST) -> Iterator[tuple[int, str]]:
     """Line and full name of whatever is imported, inside functions too."""
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom) and node.module:
@@ -57,7 +63,7 @@ def imported_names(tree: ast.AST) -> Iterator[tuple[int, str]]:
 
 def called_names(tree: ast.AST) -> Iterator[tuple[int, str]]:
     """Line and dotted name of every call of a plain name, e.g. (7, "time.monotonic")."""
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.Call):
             name = dotted(node.func)
             if name:
@@ -74,6 +80,6 @@ def dotted(node: ast.AST) -> str:
 
 
 def functions(tree: ast.AST) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
-    for node in ast.walk(tree):
+    for node in nodes(tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             yield node

@@ -1,0 +1,153 @@
+"""The steps of `.ci/run`, and the order in which they run.
+
+Suites that depend on real time run one after another, so that none starves another. They wait for much of
+their time. Work that has no deadlines runs beside them, and gets only the CPU time that they leave.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+STOP_TIMEOUT_S = 60
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+
+@dataclass(frozen=True)
+class Step:
+    """A command that starts when the steps named in `after` have ended, whether or not they passed."""
+
+    name: str
+    command: str
+    after: tuple[str, ...] = ()
+    is_essential: bool = False
+    """If it fails, no further step starts."""
+    is_background: bool = False
+
+
+PYTEST = ".venv/bin/pytest --dist worksteal -q --durations 10"
+POSTGRES_TESTS = " ".join(
+    f"tests/connectors/postgres/test_{name}.py"
+    for name in ("kills", "rows", "types", "snapshots", "slots", "advice", "drift", "verify")
+)
+STEPS = (
+    Step("install", ".ci/install", is_essential=True),
+    Step("check", "make check", is_essential=True),
+    Step("fast", f"{PYTEST} -n auto -m 'not slow'", ("install", "check")),
+    # `make kubernetes` then finds every layer in the cache.
+    Step("image", ".venv/bin/python -m tests.kubernetes.image", ("install", "check"), is_background=True),
+    # A test in the background can be kept waiting for minutes.
+    Step(
+        "simulations",
+        f"{PYTEST} -n auto --timeout 1500 -m virtual_time tests/simulated",
+        ("fast",),
+        is_background=True,
+    ),
+    Step("processes", f"{PYTEST} -n auto -m 'slow and not virtual_time'", ("fast",)),
+    # With a short load. `make connectors` adds failover, S3 and the kills at every await.
+    Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS}", ("processes",)),
+    Step("kafka-tools", "make kafka-tools", ("postgres",)),
+    Step("kubernetes", "make kubernetes", ("kafka-tools", "image")),
+)
+
+
+class Running:
+    """A step in a session of its own. Its output is printed in one piece when it ends."""
+
+    def __init__(self, step: Step) -> None:
+        print(f"=== {step.name} started: {step.command}", flush=True)
+        self.step = step
+        self._started_s = time.perf_counter()
+        self._output = tempfile.TemporaryFile()  # noqa: SIM115 - `finish` closes it
+        self.process = subprocess.Popen(
+            shlex.split(step.command),
+            stdin=subprocess.DEVNULL,
+            stdout=self._output,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+            preexec_fn=_lower_priority if step.is_background else None,  # noqa: PLW1509 - no threads here
+        )
+
+    def send(self, number: int) -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(self.process.pid, number)
+
+    def is_gone(self) -> bool:
+        """Whether its children have ended too. `make` can exit while one still cleans up."""
+        self.process.poll()
+        try:
+            os.killpg(self.process.pid, 0)
+        except ProcessLookupError:
+            return True
+        return False
+
+    def finish(self) -> str:
+        """End what it left running, print its output, and return a line for the summary."""
+        self.send(signal.SIGKILL)
+        code = self.process.wait()
+        verdict = f"FAILED with status {code}" if code else "passed"
+        line = f"{self.step.name} {verdict} after {time.perf_counter() - self._started_s:.0f} s"
+        with self._output as output:
+            output.seek(0)
+            text = output.read().decode(errors="replace")
+        print(f"=== output of {self.step.name}\n{text}=== {line}", flush=True)
+        return line
+
+
+def _lower_priority() -> None:
+    os.nice(19)
+    # With autogroups, Linux first divides CPU time between sessions, whatever their processes' nice values.
+    with suppress(OSError):
+        Path("/proc/self/autogroup").write_text("19")
+
+
+def _interrupt(running: Sequence[Running]) -> None:
+    """Pass Ctrl-C on, so that the steps stop their servers and clusters."""
+    for each in running:
+        each.send(signal.SIGINT)
+    deadline_s = time.perf_counter() + STOP_TIMEOUT_S
+    while not all(each.is_gone() for each in running) and time.perf_counter() < deadline_s:
+        time.sleep(0.1)
+    for each in running:
+        each.finish()
+
+
+def run(steps: Sequence[Step]) -> int:
+    """Run the steps and return the exit status: 0 only if every step ran and passed."""
+    signals: list[int] = []
+    for number in STOP_SIGNALS:
+        signal.signal(number, lambda received, _frame: signals.append(received))
+    waiting, running = list(steps), list[Running]()
+    ended: dict[str, str] = {}
+    failed: list[Step] = []
+    try:
+        while not signals:
+            for each in [each for each in running if each.process.poll() is not None]:
+                running.remove(each)
+                ended[each.step.name] = each.finish()
+                if each.process.returncode:
+                    failed.append(each.step)
+            if not any(step.is_essential for step in failed):
+                for step in [step for step in waiting if ended.keys() >= set(step.after)]:
+                    waiting.remove(step)
+                    running.append(Running(step))
+            if not running:
+                break
+            time.sleep(0.1)
+    finally:
+        _interrupt(running)
+    print("=== summary", *(ended.get(step.name, f"{step.name} DID NOT FINISH") for step in steps), sep="\n")
+    return 128 + signals[0] if signals else int(bool(failed or waiting))
+
+
+if __name__ == "__main__":
+    sys.exit(run(STEPS))

@@ -1,0 +1,48 @@
+"""CI's steps run side by side, and none can fail or be left running unnoticed."""
+
+import signal
+import subprocess
+import sys
+
+import psutil
+import pytest
+
+from tests.support.console import wait_until
+from tests.support.source import ROOT
+
+
+def start(steps):
+    program = f"import sys; from scripts.ci import Step, run; sys.exit(run([{steps}]))"
+    return subprocess.Popen([sys.executable, "-c", program], cwd=ROOT, stdout=subprocess.PIPE, text=True)
+
+
+@pytest.mark.parametrize(
+    ("options", "status", "later"),
+    [
+        ("'true'", 0, "b passed"),
+        ("'false'", 1, "b passed"),
+        ("'false', is_background=True", 1, "b passed"),
+        ("'false', is_essential=True", 1, "b DID NOT FINISH"),
+        ("'true', ('unknown',)", 1, "b DID NOT FINISH"),
+    ],
+)
+def test_a_run_passes_only_if_every_step_ran_and_passed(options, status, later):
+    with start(f"Step('a', {options}), Step('b', 'expr 6 * 7', ('a',))") as run:
+        output = run.stdout.read()
+    assert run.returncode == status
+    assert later in output.partition("=== summary")[2]
+    assert ("\n42\n" in output) == (later == "b passed")
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_run_lets_its_steps_clean_up_and_leaves_nothing(tmp_path, number):
+    script, ready = tmp_path / "step.sh", tmp_path / "ready"
+    script.write_text(f"trap 'echo cleaned up; exit 1' INT\ntouch {ready}\nwhile true; do sleep 0.1; done\n")
+    with start(f"Step('a', 'sh {script}'), Step('b', 'true', ('a',))") as run:
+        wait_until(ready.exists)
+        children = psutil.Process(run.pid).children(recursive=True)
+        run.send_signal(number)
+        output = run.stdout.read()
+    assert run.returncode == 128 + number
+    assert "cleaned up" in output and "b started" not in output
+    assert not any(child.is_running() for child in children)
