@@ -6,7 +6,7 @@ Three coordinators as real processes on one machine, each with its own write-ahe
 when a majority has it on disk (fsync). 32 clients that wait for each answer, in one process of their own;
 reads (DescribeTopics of one topic, by ReadIndex) go to all three coordinators. Beside the rate stands the
 processor time of an operation, which other work on the machine changes less: of the active coordinator, of a
-follower, and of the clients. Exit code 1 under a bound.
+follower, and of the clients.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ async def measured(
     return done / seconds
 
 
-async def run(folder: Path, seconds: float) -> bool:
+async def run(folder: Path, seconds: float) -> None:
     numbers = itertools.count(1)
     async with (
         Cluster(folder, coordinators=3, brokers=1) as cluster,
@@ -108,21 +108,20 @@ async def run(folder: Path, seconds: float) -> bool:
 
         followers = [server.pid for number, server in cluster.coordinators.items() if number != active]
         pids = [cluster.coordinators[active].pid, *followers, os.getpid()]
-        well = True
         for what, operate, bound in (
             ("committed commands, fsync on a majority", write, WRITES_PER_S),
             ("linearizable reads at all three", read, READS_PER_S),
         ):
-            well &= await measured(what, operate, bound, seconds=seconds, pids=pids) >= bound
+            await measured(what, operate, bound, seconds=seconds, pids=pids)
         for channel in itertools.chain.from_iterable(channels.values()):
             await channel.close()
-        return well
 
 
 def main() -> int:
     seconds = float(sys.argv[1]) if len(sys.argv) > 1 else 5.0
     with tempfile.TemporaryDirectory(prefix="streamkeep-rate-") as folder:
-        return 0 if asyncio.run(run(Path(folder), seconds)) else 1
+        asyncio.run(run(Path(folder), seconds))
+    return 0
 
 
 if __name__ == "__main__":

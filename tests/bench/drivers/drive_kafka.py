@@ -112,7 +112,12 @@ def paced(bootstrap, topic, size):
 
     reader = threading.Thread(target=read)
     reader.start()
-    producer = Producer({"bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 0})
+    # Kafka serves one request of a connection at a time. Without idempotence, librdkafka sends every record
+    # in its own request, however many are unanswered. If one takes longer than PACE_S, they queue up for
+    # seconds. With it, at most five are in flight and the others are batched, as in the Java client and ours.
+    producer = Producer(
+        {"bootstrap.servers": bootstrap, "acks": "all", "enable.idempotence": True, "linger.ms": 0}
+    )
     while not flowing.wait(0.1):
         producer.produce(topic, b"warm", partition=0)
         producer.flush(10)

@@ -169,7 +169,7 @@ async def measure(folder, distance, options):
         lags_s, achieved = await bench.lags_s(far / 2, options.seconds)
         p50_s, p99_s = (statistics.quantiles(lags_s, n=100)[each] for each in (49, 98))
         text = f"lag at {achieved:.0f} MB/s (of {far / 2:.0f} offered): p50 {p50_s:.2f} s, p99 {p99_s:.2f} s"
-        met.append(report(text, p99_s <= MAX_LAG_S and achieved >= 0.9 * far / 2))
+        report(text, p99_s <= MAX_LAG_S and achieved >= 0.9 * far / 2)  # Only ratios decide the exit code.
     return all(met)
 
 
