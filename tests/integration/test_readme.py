@@ -32,6 +32,7 @@ def test_every_block_does_what_it_says(typist: Typist) -> None:
     assert len(output_of("consume").splitlines()) == 3
     assert "b'UA' b'EWR-IAH'" in output_of("first.py")
     assert output_of("with_kafka.py") == "b'hello'\n"
+    assert "records" in output_of("streamctl sql").lower()
     assert "events" in output_of("verify")
 
 

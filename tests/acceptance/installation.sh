@@ -1,0 +1,43 @@
+#!/usr/bin/env bash
+# Installs Streamkeep outside the checkout, from a wheel and from the Git URL of the last commit, and uses it.
+# It downloads the dependencies, as a user's pip does.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/../.." && pwd)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+export UV_CACHE_DIR=$work/cache UV_PYTHON_DOWNLOADS=never
+unset PYTHONPATH
+uv=$root/.venv/bin/uv python=$root/.venv/bin/python
+version=$("$python" -c 'import sys, tomllib; print(tomllib.load(sys.stdin.buffer)["project"]["version"])' <"$root/pyproject.toml")
+
+cat >program.py <<'END'
+import sys
+
+import streamkeep
+from streamkeep.blocking import Consumer, Producer
+from streamkeep.testing import Cluster
+
+assert streamkeep.__file__.startswith(sys.prefix), streamkeep.__file__
+with Cluster(processes=True) as cluster:
+    cluster.create_topic("events", partitions=1)
+    with Producer(cluster.bootstrap) as producer:
+        producer.send_and_wait("events", b"hello")
+    with Consumer(cluster.bootstrap) as consumer:
+        consumer.assign({("events", 0): 0})
+        assert next(iter(consumer)).value == b"hello"
+END
+
+check() { # NAME URL
+  "$uv" venv --quiet --python "$python" "$1"
+  "$uv" pip install --quiet --python "$1/bin/python" "streamkeep[cli,server] @ $2"
+  "$1/bin/streamctl" version | grep -F "$version"
+  "$1/bin/python" program.py
+  # The hint for a missing extra names what was installed.
+  { "$1/bin/streamctl" sql 'select 1' 2>&1 || true; } | tr -d ' \n' | grep -F "${2#*://}"
+  echo "passed: installed from a $1"
+}
+
+"$uv" build --quiet --python "$python" --out-dir dist "$root" # The wheel is built from the source distribution.
+check wheel "file://$(echo "$work"/dist/*.whl)"
+check repository "git+file://$root"
