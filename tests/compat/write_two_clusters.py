@@ -1,5 +1,5 @@
 """Writes two clusters with queues, a mirror, a table, Streams state and Kafka's groups, by running the first
-day of `programs/two_days.py`. Run it with the build that defines the format:
+day of each `programs/*_days.py`. Run it with the build that defines the format:
 
     PYTHONPATH=. .venv/bin/python tests/compat/write_two_clusters.py tests/compat/level-10
 """
@@ -25,17 +25,22 @@ async def run_day(release, folder, day, *, upgrade=False):
             async with Admin(cluster.bootstrap) as admin:
                 await admin.upgrade_features()
         addresses = (east.bootstrap, west.bootstrap, east.kafka_bootstrap)
-        process = await asyncio.create_subprocess_exec(
-            *(sys.executable, release / "programs" / "two_days.py", day, *addresses),
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.STDOUT,
-        )
-        try:
-            output, _ = await asyncio.wait_for(process.communicate(), DEADLINE_S)
-        finally:
-            if process.returncode is None:
-                process.kill()
-        assert process.returncode == 0, output.decode()
+        for program in sorted(release.glob("programs/*_days.py")):
+            await run_program(program, day, *addresses)
+
+
+async def run_program(program, *arguments):
+    process = await asyncio.create_subprocess_exec(
+        *(sys.executable, program, *arguments),
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+    )
+    try:
+        output, _ = await asyncio.wait_for(process.communicate(), DEADLINE_S)
+    finally:
+        if process.returncode is None:
+            process.kill()
+    assert process.returncode == 0, output.decode()
 
 
 async def write(release, folder):

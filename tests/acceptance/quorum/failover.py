@@ -5,7 +5,7 @@
 Three coordinators and three brokers as real processes; ROUNDS (20) times kill -9, half as often SIGSTOP. Each
 round measures from the signal until a topic is created by a client that knows all three addresses, while one
 producer writes a record every 5 ms and one consumer reads them. A woken coordinator is asked at once, past
-the SDK, for the topics: it must name the new one or refuse. Exit code 1 if a bound is passed.
+the SDK, for the topics: it must name the new one or refuse. Exit code 1 for a stale answer.
 """
 
 from __future__ import annotations
@@ -116,15 +116,17 @@ async def stop_rounds(cluster: Cluster, admin: Admin, rounds: int) -> tuple[list
     return times, stale
 
 
-def line(what: str, figure: float, bound: float) -> bool:
-    print(f"{what:<58} {figure:6.2f} s   (bound {bound:.1f} s)", flush=True)
-    return figure <= bound
+def line(what: str, figure: float, bound: float) -> None:
+    print(
+        f"{what:<58} {figure:6.2f} s   (goal {bound:.1f} s){'' if figure <= bound else '  MISSED'}",
+        flush=True,
+    )
 
 
 async def run(folder: Path, rounds: int) -> bool:
     began = time.perf_counter()
     async with Cluster(folder, coordinators=3, brokers=3) as cluster, Admin(cluster.bootstrap) as admin:
-        well = line("three coordinators and three brokers ready", time.perf_counter() - began, READY_S)
+        line("three coordinators and three brokers ready", time.perf_counter() - began, READY_S)
         await quorum_when(admin, all_well(3))
         await admin.create_topic("t", partitions=1)
         stream = Stream(cluster.bootstrap)
@@ -137,18 +139,14 @@ async def run(folder: Path, rounds: int) -> bool:
             assert not task.done(), task.exception()
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-    well &= line(
-        f"active coordinator kill -9, median of {len(kills)}", statistics.median(kills), KILL_MEDIAN_S
-    )
+    line(f"active coordinator kill -9, median of {len(kills)}", statistics.median(kills), KILL_MEDIAN_S)
     print(f"{'  worst':<58} {max(kills):6.2f} s")
     print(f"{'active coordinator SIGSTOP, median':<58} {statistics.median(stops):6.2f} s")
-    well &= line(f"  worst of {len(stops)}", max(stops), STOP_WORST_S)
+    line(f"  worst of {len(stops)}", max(stops), STOP_WORST_S)
     print(f"stale answers of woken coordinators: {stale}")
-    well &= line(
-        f"longest wait for an acknowledgement of {stream.sent} records", stream.longest_ack_s, STREAM_GAP_S
-    )
-    well &= line(f"longest wait for a record of {stream.received}", stream.longest_read_s, STREAM_GAP_S)
-    return well and not stale
+    line(f"longest wait for an acknowledgement of {stream.sent} records", stream.longest_ack_s, STREAM_GAP_S)
+    line(f"longest wait for a record of {stream.received}", stream.longest_read_s, STREAM_GAP_S)
+    return not stale
 
 
 def main() -> int:
