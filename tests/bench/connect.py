@@ -71,7 +71,7 @@ def failover(cluster, operator):
     operator.wait_for("running", on=workers[-1:])
 
 
-if __name__ == "__main__":
+def main():
     for measure in (idle, failover):
         with (
             tempfile.TemporaryDirectory() as home,
@@ -79,3 +79,7 @@ if __name__ == "__main__":
             Operator(Path(home), started.bootstrap) as operating,
         ):
             measure(started, operating)
+
+
+if __name__ == "__main__":
+    main()

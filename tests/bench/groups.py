@@ -173,7 +173,7 @@ def on_cluster(nodes, measure):
         cluster.stop()
 
 
-if __name__ == "__main__":
+def main():
     parser = argparse.ArgumentParser(prog="make bench-groups", description=__doc__)
     parser.add_argument("--without-kafka", action="store_true")
     arguments = parser.parse_args()
@@ -181,3 +181,7 @@ if __name__ == "__main__":
     on_cluster(1, idle)
     if not arguments.without_kafka:
         kafka_rebalances()
+
+
+if __name__ == "__main__":
+    main()

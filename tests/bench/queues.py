@@ -265,7 +265,7 @@ def against(is_met, target):
     return f"(target: {target}, {'met' if is_met else 'MISSED'})"
 
 
-async def main(folder, options):
+async def compare(folder, options):
     plain, ordered, in_children, (worker_s, host_s) = await streamkeep(folder, options.jobs, options.rounds)
     rates = show("Streamkeep", plain), show("Streamkeep, key order", ordered)
     print(f"{f'Streamkeep, processes={PROCESSES}':<24}{in_children:>10,.0f} jobs/s", flush=True)
@@ -290,11 +290,15 @@ async def main(folder, options):
             print(f"{name}: {ratio:.1f} times the better peer {against(ratio >= target, target)}")
 
 
-if __name__ == "__main__":
+def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=500_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--peers", choices=("all", "none"), default="all")
     logging.disable(logging.ERROR)
     with tempfile.TemporaryDirectory() as home:
-        asyncio.run(main(Path(home), parser.parse_args()))
+        asyncio.run(compare(Path(home), parser.parse_args()))
+
+
+if __name__ == "__main__":
+    main()

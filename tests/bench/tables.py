@@ -31,6 +31,7 @@ from tests.support.tables import JANUARY, read_flights
 
 MEAN_DELAY = "select carrier, avg(arr_delay) from {} group by all"
 SETTINGS = {"retention_ms": -1}
+LARGE_BYTES = 10**9
 MAX_RATIO, MAX_RECORDS, MAX_MIB = 0.4, 1_000, 300
 # getrusage would report the peak of this process, which a child inherits.
 STREAMCTL_WITH_PEAK = (
@@ -96,7 +97,7 @@ def peak_mib(cluster: Cluster, client: Client) -> float:
     cluster.create_topic("large", partitions=6, settings=SETTINGS)
     size_bytes = 0
     with Producer(client) as producer:
-        while size_bytes < 10**9:
+        while size_bytes < LARGE_BYTES:
             for batch in batches(client):
                 producer.send_many("large", batch.values, partition=batch.partition)
                 size_bytes += sum(map(len, batch.values))
