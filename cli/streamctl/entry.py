@@ -6,6 +6,8 @@ import atexit
 import gc
 import sys
 
+from streamkeep_local.extras import install_command
+
 
 def main() -> None:
     """Run the command line. Exits with 1 if the [cli] extra is missing, and 130 on Ctrl-C during imports."""
@@ -16,7 +18,7 @@ def main() -> None:
     except ModuleNotFoundError as error:
         if error.name != "click":
             raise
-        sys.exit("streamctl needs the extra 'cli': pip install '/path/to/streamkeep[cli,server]'")
+        sys.exit(f"streamctl needs the extra 'cli': {install_command('cli,server')}")
     except KeyboardInterrupt:
         sys.exit(130)
     run()

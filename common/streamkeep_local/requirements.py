@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from importlib.util import find_spec
 
+from streamkeep_local.extras import install_command
+
 _SERVER_MODULES = (
     "grpc_health",
     "grpc_reflection",
@@ -25,5 +27,5 @@ def missing_server_extra() -> str | None:
         return None
     return (
         f"running brokers and coordinators needs the extra 'server' ({', '.join(missing)} not found): "
-        "pip install '/path/to/streamkeep[server]'"
+        f"{install_command('server')}"
     )

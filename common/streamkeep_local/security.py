@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from streamkeep_local.extras import install_command
 from streamkeep_local.failures import LocalClusterError
 from streamkeep_local.plan import BROKER, COORDINATOR, ROLES, ClusterPlan
 
@@ -68,7 +69,7 @@ def issue_certificates(data_dir: Path) -> None:
         authority = Authority(folder)
     except ImportError:
         raise LocalClusterError(
-            "a secured cluster needs optional dependencies: pip install '/path/to/streamkeep[server]'"
+            f"a secured cluster needs optional dependencies: {install_command('server')}"
         ) from None
     except ValueError:
         raise LocalClusterError(

@@ -22,6 +22,7 @@ from streamctl.invocation import (
     usage_errors,
 )
 from streamctl.ui.output import emit, note
+from streamkeep_local.extras import install_command
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -101,9 +102,7 @@ def console(invocation: Invocation, /, *, no_browser: bool, **flags: Any) -> Non
 def require_console() -> None:
     """Raise CommandError if the extra `console` is not installed."""
     if not all(map(find_spec, ("jinja2", "msgspec", "starlette", "uvicorn"))):
-        raise CommandError(
-            "the console needs the extra 'console': pip install '/path/to/streamkeep[console]'"
-        )
+        raise CommandError(f"the console needs the extra 'console': {install_command('console')}")
 
 
 @asynccontextmanager
@@ -133,7 +132,7 @@ def _options(
     from streamkeep.web.addresses import parse_listen
 
     if sql and not _has_sql():
-        raise CommandError("--sql needs the extra 'tables': pip install '/path/to/streamkeep[tables]'")
+        raise CommandError(f"--sql needs the extra 'tables': {install_command('tables')}")
     target = find_target(invocation)
     name = "dev" if target.is_local else target.bootstrap.partition(",")[0]
     with usage_errors():

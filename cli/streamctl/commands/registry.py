@@ -11,6 +11,7 @@ from streamctl.errors import CommandError
 from streamctl.invocation import Invocation, cluster_options, pass_invocation, usage_errors
 from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, note
+from streamkeep_local.extras import install_command
 
 if TYPE_CHECKING:
     from streamctl.cluster import Cluster
@@ -52,7 +53,7 @@ def run(invocation: Invocation, /, **flags: Any) -> None:
     from streamkeep.registry import is_installed
 
     if not is_installed():
-        raise CommandError("the registry needs an extra: pip install '/path/to/streamkeep[registry-server]'")
+        raise CommandError(f"the registry needs an extra: {install_command('registry-server')}")
     options = _options(invocation, **flags)
 
     async def serve(cluster: Cluster) -> None:

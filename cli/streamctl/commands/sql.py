@@ -18,6 +18,7 @@ from streamctl.escaping import escape_line, escape_text
 from streamctl.invocation import Invocation, pass_invocation, rows_options, usage_errors
 from streamctl.reports.table import Table
 from streamctl.ui.output import is_colourful, note, terminal_width
+from streamkeep_local.extras import install_command
 
 if TYPE_CHECKING:
     from streamctl.sql.results import Result
@@ -86,9 +87,7 @@ def sql(invocation: Invocation, /, *, query: str, memory: str, max_rows: int, **
     streamctl sql "copy flights to 'flights.parquet'"
     """
     if not all(map(find_spec, ("duckdb", "msgspec", "pyarrow"))):
-        raise CommandError(
-            "`streamctl sql` needs the extra 'tables': pip install '/path/to/streamkeep[tables]'"
-        )
+        raise CommandError(f"`streamctl sql` needs the extra 'tables': {install_command('tables')}")
     table_options = _table_options(**reading)
     table_options["request_timeout_ms"] = round(invocation.stall_timeout_s * 1_000)
     _query(invocation, _read_query(query), _memory_bytes(memory), table_options, max_rows)

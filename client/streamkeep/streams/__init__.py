@@ -10,10 +10,10 @@ It needs the extra `streamkeep[streams]`. The guide is docs/guides/streams.md.
 
 import importlib.util
 
+from streamkeep_local.extras import install_command
+
 if importlib.util.find_spec("msgspec") is None:
-    raise ModuleNotFoundError(
-        "streamkeep.streams needs: pip install '/path/to/streamkeep[streams]'", name="msgspec"
-    )
+    raise ModuleNotFoundError(f"streamkeep.streams needs: {install_command('streams')}", name="msgspec")
 
 from streamkeep.streams.aggregates import Aggregate, collect, count, first, last, least, mean, most, total
 from streamkeep.streams.app import App

@@ -16,8 +16,10 @@ try:
 except ModuleNotFoundError as error:
     if error.name not in ("msgspec", "pyarrow"):
         raise
+    from streamkeep_local.extras import install_command
+
     raise ModuleNotFoundError(
-        f"streamkeep.tables needs {error.name}: run pip install '/path/to/streamkeep[tables]'",
+        f"streamkeep.tables needs {error.name}: run {install_command('tables')}",
         name=error.name,
     ) from None
 

@@ -7,13 +7,15 @@ import sys
 
 import pytest
 
+from streamkeep_local.extras import install_command
+
 
 def test_without_the_cli_extra_one_sentence_says_what_to_install() -> None:
     program = "import sys; sys.modules['click'] = None; from streamctl.entry import main; main()"
     command = [sys.executable, "-c", program]
     run = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
     assert (run.returncode, run.stdout) == (1, "")
-    assert run.stderr == "streamctl needs the extra 'cli': pip install '/path/to/streamkeep[cli,server]'\n"
+    assert run.stderr == f"streamctl needs the extra 'cli': {install_command('cli,server')}\n"
 
 
 @pytest.mark.parametrize("module", ["streamctl.main", "click.core"])

@@ -295,7 +295,7 @@ def test_a_forked_child_is_told_that_the_cluster_is_its_parents() -> None:
 def test_without_the_extra_one_is_told_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("streamkeep_local.requirements.find_spec", lambda name: None)
     for processes in (False, True):
-        with pytest.raises(MissingExtraError, match=r"pip install '/path/to/streamkeep\[server\]'"):
+        with pytest.raises(MissingExtraError, match=r"pip install (-e )?'/.+\[server\]'"):
             Cluster(processes=processes)
 
 

@@ -25,6 +25,7 @@ from streamkeep.connect.workers.child import prepare_process
 from streamkeep.connect.workers.connection import Connection
 from streamkeep.connect.workers.standalone import Standalone, check_runtime
 from streamkeep.connect.workers.worker import run_worker
+from streamkeep_local.extras import install_command
 
 T = TypeVar("T")
 
@@ -79,7 +80,7 @@ async def _with_metrics(work: Callable[[], Awaitable[T]], connection: Connection
         from streamctl.commands.connect.metrics import serve_during
     except ModuleNotFoundError as error:
         raise CommandError(
-            "--metrics-listen needs the 'server' extra: pip install '/path/to/streamkeep[server]'"
+            f"--metrics-listen needs the 'server' extra: {install_command('server')}"
         ) from error
     return await serve_during(work, connection, address)
 

@@ -18,6 +18,7 @@ from streamkeep.mirror.config import LinkConfig
 from streamkeep.mirror.link import Link, open_source
 from streamkeep.mirror.planning import State
 from streamkeep_common.log_text import log_to_stderr
+from streamkeep_local.extras import install_command
 
 if TYPE_CHECKING:
     from streamkeep_common.server.metrics import Metrics
@@ -53,9 +54,7 @@ async def _serving_metrics(link: Link, address: str) -> AsyncIterator[None]:
     try:
         from streamkeep_common.server.metrics import Metrics, MetricsEndpoint
     except ModuleNotFoundError as error:
-        raise CommandError(
-            "--metrics-listen needs an extra: pip install '/path/to/streamkeep[server]'"
-        ) from error
+        raise CommandError(f"--metrics-listen needs an extra: {install_command('server')}") from error
     metrics = Metrics()
     metrics.before_render(LinkMetrics(metrics, link).update)
     endpoint = MetricsEndpoint(metrics)

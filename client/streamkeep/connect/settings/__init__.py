@@ -2,8 +2,10 @@
 
 from importlib.util import find_spec
 
+from streamkeep_local.extras import install_command
+
 if find_spec("msgspec") is None:
     raise ModuleNotFoundError(
-        "running connectors needs the extra 'connect': pip install '/path/to/streamkeep[connect]'",
+        f"running connectors needs the extra 'connect': {install_command('connect')}",
         name="msgspec",
     )

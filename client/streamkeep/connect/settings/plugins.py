@@ -12,6 +12,7 @@ from streamkeep.connect.connector import BaseSink, Connector, Source
 from streamkeep.connect.errors import Refused
 from streamkeep.connect.policy import UNRESTRICTED, Policy
 from streamkeep.connect.settings.schema import suggestion
+from streamkeep_local.extras import install_command
 
 ENTRY_POINT_GROUP = "streamkeep.connectors"
 
@@ -53,5 +54,5 @@ def _load_installed(name: str, policy: Policy) -> object:
     except Exception as error:
         package = entry.dist.name if entry.dist else "package"
         lacks_extra = isinstance(error, ImportError) and entry.extras
-        hint = f"; run pip install '/path/to/{package}[{','.join(entry.extras)}]'" if lacks_extra else ""
+        hint = f"; run {install_command(','.join(entry.extras), package)}" if lacks_extra else ""
         raise Refused(f"connector '{name}' cannot be loaded: {error}{hint}") from error

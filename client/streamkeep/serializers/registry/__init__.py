@@ -6,8 +6,10 @@ This package needs the extra `registry`.
 try:
     from streamkeep.serializers.registry.serializer import JsonView, RegistrySerializer
 except ModuleNotFoundError as error:
+    from streamkeep_local.extras import install_command
+
     raise ModuleNotFoundError(
-        f"schema registries need the extra 'registry' ({error}): pip install '/path/to/streamkeep[registry]'",
+        f"schema registries need the extra 'registry' ({error}): {install_command('registry')}",
         name=error.name,
     ) from error
 

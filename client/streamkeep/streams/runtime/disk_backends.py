@@ -16,6 +16,7 @@ import msgspec
 
 from streamkeep.streams.engine.state.store import Changes
 from streamkeep.streams.errors import StateError
+from streamkeep_local.extras import install_command
 
 _CHECKPOINT = b"c"
 _ROW = b"r"
@@ -123,7 +124,7 @@ class RocksBackend(DiskBackend):
         except ModuleNotFoundError as error:
             raise StateError(
                 "store='rocksdb' needs the rocksdict package",
-                advice="pip install '/path/to/streamkeep[rocksdb]'",
+                advice=install_command("rocksdb"),
             ) from error
         try:
             self._database: Any = Rdict(str(directory), Options(raw_mode=True))
