@@ -53,9 +53,10 @@ STEPS = (
         is_background=True,
     ),
     Step("processes", f"{PYTEST} -n auto -m 'slow and not virtual_time'", ("fast",)),
-    # With a short load. `make connectors` adds failover, S3 and the kills at every await.
+    # With a short load. `make connectors` adds failover, the S3 sink and kills at every await.
     Step("postgres", f"env WRITE_SECONDS=7 {PYTEST} -n 2 {POSTGRES_TESTS}", ("processes",)),
-    Step("kafka-tools", "make kafka-tools", ("postgres",)),
+    Step("bucket", ".venv/bin/pytest -q tests/connectors/bucket", ("postgres",)),
+    Step("kafka-tools", "make kafka-tools", ("bucket",)),
     Step("kubernetes", "make kubernetes", ("kafka-tools", "image")),
 )
 
