@@ -66,10 +66,12 @@ class TcpClientStream(StreamEnd, Generic[Q, R]):
             raise RuntimeError("send after half_close")
         pieces = serialize_in_pieces(message)
         try:
-            await self._connected()
+            if not self._connecting.done():
+                await self._connected()
             if self._may_send():
                 self._write(Kind.MESSAGE, *pieces)
-                await self._wait_for_room()
+                if self._is_full:
+                    await self._wait_for_room()
         except asyncio.CancelledError:
             self.cancel()
             raise

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from streamkeep_common.limits import KIB, MAX_MESSAGE_BYTES
 
 HEADER: Final = Struct("<IB")
+_HEADER_BYTES: Final = HEADER.size
 
 _FIRST_BUFFER_BYTES: Final = 2 * KIB
 """The initial size of the receive buffer, which is small because thousands of streams may be idle.
@@ -73,11 +74,11 @@ class FrameReader:
     already sent a large message: the buffer for its next one is allocated in full.
     """
 
-    __slots__ = ("_begin", "_end", "_large", "_large_bytes", "_small", "_trusted_bytes")
+    __slots__ = ("_end", "_large", "_large_bytes", "_small", "_trusted_bytes")
 
     def __init__(self) -> None:
         self._small = memoryview(bytearray(_FIRST_BUFFER_BYTES))
-        self._begin = self._end = 0  # the unconsumed range of `_small`, or of the large payload's buffer
+        self._end = 0  # the unconsumed bytes in `_small`, or in the large payload's buffer
         self._large: bytearray | None = None
         self._large_bytes = 0
         self._trusted_bytes = _BUFFER_BYTES
@@ -85,7 +86,7 @@ class FrameReader:
     def buffer(self) -> memoryview:
         """Return the buffer into which to receive the next bytes. It is never empty."""
         if self._large is None:
-            return self._small[self._end :]
+            return self._small[self._end :] if self._end else self._small
         if self._end == len(self._large):
             received = self._large  # the transport may still hold it, so it cannot be resized
             self._large = bytearray(min(2 * self._end, self._large_bytes))
@@ -102,10 +103,7 @@ class FrameReader:
             return self._take_large(self._large)
         if self._end == len(self._small) < _BUFFER_BYTES:
             self._small = memoryview(bytearray(self._small).ljust(_BUFFER_BYTES, b"\0"))
-        frames: list[Frame] = []
-        while (frame := self._take_small()) is not None:
-            frames.append(frame)
-        return frames
+        return self._take_small()
 
     def _take_large(self, payload: bytearray) -> list[Frame]:
         if self._end < self._large_bytes:
@@ -114,28 +112,32 @@ class FrameReader:
         self._large, self._end = None, 0
         return [Frame(Kind.MESSAGE, payload)]
 
-    def _take_small(self) -> Frame | None:
-        unread = self._end - self._begin
-        if unread >= HEADER.size:
-            size, number = HEADER.unpack_from(self._small, self._begin)
-            kind = _checked_kind(size, number)
-            payload = self._begin + HEADER.size
-            if payload + size <= self._end:
-                self._begin = payload + size
-                return Frame(kind, bytes(self._small[payload : self._begin]))
-            if size >= _LARGE_BYTES:
-                self._begin_large(size, self._small[payload : self._end])
-                return None
-        # Move the partial frame to the front, to make room for the rest of it.
-        self._small[:unread] = self._small[self._begin : self._end]
-        self._begin, self._end = 0, unread
-        return None
+    def _take_small(self) -> list[Frame]:
+        small, begin, end = self._small, 0, self._end
+        frames: list[Frame] = []
+        while end - begin >= _HEADER_BYTES:
+            size, number = HEADER.unpack_from(small, begin)
+            kind = _KINDS.get(number)
+            if size >= _LARGE_BYTES or kind is None:
+                kind = _checked_kind(size, number)
+            payload = begin + _HEADER_BYTES
+            if payload + size > end:
+                if size < _LARGE_BYTES:
+                    break
+                self._begin_large(size, small[payload:end])
+                return frames
+            begin = payload + size
+            frames.append(Frame(kind, small[payload:begin].tobytes()))
+        self._end = end - begin
+        if self._end:  # Move the partial frame to the front, to make room for the rest of it.
+            small[: self._end] = small[begin:end]
+        return frames
 
     def _begin_large(self, size: int, received: memoryview) -> None:
         self._large_bytes = size
         self._large = bytearray(min(size, self._trusted_bytes))
         self._large[: len(received)] = received
-        self._begin, self._end = 0, len(received)
+        self._end = len(received)
 
 
 def _checked_kind(size: int, number: int) -> Kind:

@@ -66,7 +66,8 @@ class TcpServerStream(StreamEnd, Generic[Q, R]):
             raise RpcError(Status.CANCELLED, "an earlier send was cancelled")
         self._write(Kind.MESSAGE, *pieces)
         try:
-            await self._wait_for_room()
+            if self._is_full:
+                await self._wait_for_room()
         except asyncio.CancelledError:
             self._is_broken = True
             raise

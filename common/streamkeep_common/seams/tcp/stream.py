@@ -143,7 +143,7 @@ class StreamEnd(asyncio.BufferedProtocol):
             await self._arrival
         message = self._inbox.popleft()
         self._inbox_bytes -= len(message) + MESSAGE_BYTES
-        if self._inbox_bytes < WINDOW_BYTES:
+        if self._probing is not None and self._inbox_bytes < WINDOW_BYTES:
             self._resume_reading()
         return message
 
@@ -176,7 +176,11 @@ class StreamEnd(asyncio.BufferedProtocol):
         """Write to the connection, unless it is closed."""
         if self._transport is None or self._transport.is_closing():
             return
-        small = [HEADER.pack(sum(map(len, pieces)), kind)]
+        size = sum(map(len, pieces))
+        small = [HEADER.pack(size, kind)]
+        if size < COPIED_BYTES:
+            self._transport.write(b"".join((*small, *pieces)))
+            return
         for piece in pieces:  # `writelines` applies no backpressure in Python 3.12.0 to 3.13.1
             if len(piece) < COPIED_BYTES:
                 small.append(piece)
