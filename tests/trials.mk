@@ -2,7 +2,7 @@
 .PHONY: soak overload failover crash history damage compaction groups queues exactly-once flights streams-flights streams-soak \
 	streams-differential streams-foreign-keys newest-python floors \
 	connect-verify connect-playground kafka-differential kafka-mixed-group kafka-transactions kafka-debezium kafka-ecosystem kafka-migration security allocations tables column-types interop fuzz kafka-fuzz mutants \
-	mirror disaster growth registry-differential
+	mirror disaster growth registry-differential installation pinned-seeds
 
 # FAULTS is all, none, or a comma-separated list of kinds.
 soak: setup ## Produce and consume under faults, then check the history (MINUTES, FAULTS, SEED)
@@ -76,6 +76,12 @@ newest-python: setup ## The tests of consumer loops on another Python; needs mic
 
 floors: setup ## The SDK and streamctl with the oldest grpcio and protobuf that are allowed
 	tests/acceptance/floors.sh
+
+installation: setup ## Install from a wheel and from a Git URL outside the checkout, and use both
+	tests/acceptance/installation.sh
+
+pinned-seeds: setup ## Seeds of the replication world that once failed
+	$(BIN)/pytest -n auto -q tests/acceptance/pinned_seeds_trial.py
 
 connect-verify: setup ## connect verify on a large table under a running writer (ROWS)
 	tests/connectors/servers.sh postgresql

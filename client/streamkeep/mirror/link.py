@@ -30,6 +30,7 @@ from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import AuthorizationFailedError, ClusterMismatchError, StreamkeepError
 from streamkeep_common.tasks import AutoResetEvent, cancel_and_wait, run_together, run_watched
+from streamkeep_local.extras import install_command
 from streamkeep_proto.v1.groups_pb2 import JoinGroup, Subscription
 
 if TYPE_CHECKING:
@@ -79,9 +80,7 @@ def open_kafka(config: LinkConfig) -> KafkaSource:
         from streamkeep.mirror.kafka.source import KafkaSource
         from streamkeep_common.seams.real.clock import RealClock
     except ModuleNotFoundError as error:
-        raise LinkFileError(
-            "copying from Kafka needs an extra: pip install '/path/to/streamkeep[kafka]'"
-        ) from error
+        raise LinkFileError(f"copying from Kafka needs an extra: {install_command('kafka')}") from error
     return KafkaSource(config, RealClock())
 
 
