@@ -86,7 +86,7 @@ class ConsumerGroups:
         """Start serving once the groups are loaded from the log.
 
         Members get their session timeout to reconnect, plus the time (`GroupEnvironment.takeover_s`) for
-        which the previous group coordinator may not know that it was replaced, and may still answer
+        which the previous group host may not know that it was replaced, and may still answer
         heartbeats.
         """
         now_s = self._clock.monotonic() + self._environment.takeover_s()

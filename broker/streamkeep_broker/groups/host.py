@@ -1,4 +1,4 @@
-"""The group coordinator: serves the groups of the `__consumer_offsets` partitions that this broker leads.
+"""The group host: serves the groups of the `__consumer_offsets` partitions that this broker leads.
 
 Each partition has a `GroupShard`, which handles what all groups have in common: their records, committed
 offsets and expiry. It delegates membership to `ConsumerGroups` (broker-side assignment), `HeartbeatMembers`
@@ -155,7 +155,7 @@ class GroupShard:
 
 
 class GroupHost(Host[GroupShard]):
-    """The group coordinator: serves the `__consumer_offsets` partitions that this broker leads."""
+    """The group host: serves the `__consumer_offsets` partitions that this broker leads."""
 
     topic = OFFSETS_TOPIC
     loading_error = GroupLoadingError
@@ -185,7 +185,7 @@ class GroupHost(Host[GroupShard]):
             shard.queues.stop()
 
     def add_leader_hint(self, group: str, error: Error) -> None:
-        """If `error` is NOT_LEADER, add the group's coordinator to it, so the client can retry there."""
+        """If `error` is NOT_LEADER, add the group's host to it, so the client can retry there."""
         topic = self.topics.image.topic(OFFSETS_TOPIC)
         if error.code == NOT_LEADER and topic is not None and topic.partitions:
             hint = leader_hint(self.topics.image, topic.partitions[partition_of_group(group)])

@@ -37,7 +37,7 @@ from streamkeep_proto.v1.transactions_pb2 import StageOffsetsRequest, WriteMarke
 class KafkaTransaction(NamedTuple):
     """Identifies the open transaction of a Kafka producer that is committing offsets.
 
-    `stored_epoch` is the producer epoch that the transaction coordinator assigned to this transaction. It can
+    `stored_epoch` is the producer epoch that the transaction host assigned to this transaction. It can
     be higher than the epoch that the client sends.
     """
 

@@ -17,7 +17,7 @@ from streamkeep_proto.v1.groups_pb2 import DISCONNECTED, SILENT, LeaveReason, Me
 
 
 class MemberStream(Protocol):
-    """The connection over which the group coordinator pushes messages to one group member."""
+    """The connection over which the group host pushes messages to one group member."""
 
     @property
     def peer(self) -> str:

@@ -1,4 +1,4 @@
-"""The base class of the group and transaction coordinators, which keep their state in an internal topic.
+"""The base class of the group and transaction hosts, which keep their state in an internal topic.
 
 `Host` corresponds to Kafka's CoordinatorRuntime. It routes each request to a *shard* (Kafka's
 CoordinatorShard), which is the in-memory state of one internal topic partition that this broker leads. A

@@ -1,4 +1,4 @@
-"""Connects a group or transaction coordinator (a `Host`) to the partitions of its internal topic.
+"""Connects a group or transaction host (a `Host`) to the partitions of its internal topic.
 
 When this broker becomes a partition's leader, the host's `elected` is called, then `replay` with the existing
 records, oldest first, and then `restore` and `loaded`. `resigned` is called when the leadership ends, which
@@ -43,7 +43,7 @@ NO_PRODUCER = 0
 class InternalTopic:
     """Tells `host` when this broker starts or stops leading a partition of an internal topic.
 
-    `host` is the group or transaction coordinator that stores its state in the topic. It must not use the
+    `host` is the group or transaction host that stores its state in the topic. It must not use the
     record key `barrier_key`, which is reserved for leadership checks.
     """
 
@@ -79,7 +79,7 @@ class InternalTopic:
                 self._leadership_changed(partition)
 
     async def stop(self) -> None:
-        """Disconnect the group or transaction coordinator from this topic. Later appends are rejected."""
+        """Disconnect the group or transaction host from this topic. Later appends are rejected."""
         if self._is_started:
             self._partitions.on_leadership.remove(self._leadership_changed)
         for log in self._logs.values():

@@ -1,4 +1,4 @@
-"""Makes the RPCs that group and transaction coordinators exchange with other brokers."""
+"""Makes the RPCs that group and transaction hosts exchange with other brokers."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """GroupService: the RPCs for member sessions, offsets and group administration.
 
-They are a thin layer over the group coordinator (`GroupHost`). Before responding, the broker waits for
+They are a thin layer over the group host (`GroupHost`). Before responding, the broker waits for
 replication and confirms that it still coordinates the group.
 """
 

@@ -1,4 +1,4 @@
-"""Assembles the broker's group and transaction coordinators, with their internal topics and RPC services."""
+"""Assembles the broker's group and transaction hosts, with their internal topics and RPC services."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class Hosts:
         self._assemble_services(access, leadership_check)
 
     def _assemble_services(self, access: AccessControl, leadership_check: LeadershipCheck) -> None:
-        """Create the RPC services of this broker's group coordinator and transaction coordinator."""
+        """Create the RPC services of this broker's group host and transaction host."""
         self.group_service = GroupsService(self.groups, access.throttling)
         self.transaction_requests = TransactionsService(
             self.transactions,
@@ -104,7 +104,7 @@ class Hosts:
         ]
 
     def image_changed(self, image: ClusterImage) -> None:
-        """Pass new metadata to this broker's group coordinator and transaction coordinator.
+        """Pass new metadata to this broker's group host and transaction host.
 
         Call this after the broker's partitions have applied the metadata.
         """
@@ -125,7 +125,7 @@ class Hosts:
         self.groups.stop_queues()
 
     async def stop_transactions(self) -> None:
-        """Stop acting as a transaction coordinator, and close the connections to other brokers."""
+        """Stop acting as a transaction host, and close the connections to other brokers."""
         await self._transactions_topic.stop()
         self.transactions.resign_all()
         await self._peers.close()

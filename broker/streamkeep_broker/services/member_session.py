@@ -1,4 +1,4 @@
-"""Passes one group member's requests to the group coordinator, and sends the responses in order.
+"""Passes one group member's requests to the group host, and sends the responses in order.
 
 Commits, subscription changes and new members count against the client's quotas. While the client is over
 quota, its requests wait in order. Heartbeats are still answered, so that throttling never makes a member lose

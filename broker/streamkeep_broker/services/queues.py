@@ -1,4 +1,4 @@
-"""QueueService: the RPCs that administer work queues, as a thin layer over the group coordinator."""
+"""QueueService: the RPCs that administer work queues, as a thin layer over the group host."""
 
 from __future__ import annotations
 

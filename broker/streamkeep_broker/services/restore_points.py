@@ -123,7 +123,7 @@ class RestorePointsService:
         for hold_ms in HOLDS_MS[:-1]:
             with suppress(RestorePointUnavailableError):
                 return TakeRestorePointResponse(point=await self._attempt(request, hold_ms))
-            # After this wait, all transaction coordinators can pause commits again at the same time.
+            # After this wait, all transaction hosts can pause commits again at the same time.
             await self._clock.sleep(max(MIN_INTERVAL_S, hold_ms / 1000))
         return TakeRestorePointResponse(point=await self._attempt(request, HOLDS_MS[-1]))
 

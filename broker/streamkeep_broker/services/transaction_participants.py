@@ -1,4 +1,4 @@
-"""The TransactionService RPCs that partition leaders and group coordinators serve.
+"""The TransactionService RPCs that partition leaders and group hosts serve.
 
 They store the consumer offsets that a transaction is going to commit, and write transaction markers.
 """

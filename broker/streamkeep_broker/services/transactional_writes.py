@@ -1,4 +1,4 @@
-"""The two kinds of call that a partition leader makes to transaction coordinators.
+"""The two kinds of call that a partition leader makes to transaction hosts.
 
 The leader adds a partition to a transaction before it appends that transaction's first batch there (KIP-890),
 so the partition is certain to get a transaction marker. If the marker arrives before the batch is appended,
@@ -71,7 +71,7 @@ class _HeldBatch(NamedTuple):
 class TransactionalWrites:
     """Appends the transactional batches of one produce stream.
 
-    A batch is delayed until the transaction coordinator has added its partition to the transaction.
+    A batch is delayed until the transaction host has added its partition to the transaction.
     """
 
     def __init__(
@@ -113,7 +113,7 @@ class TransactionalWrites:
         self._held[key].append(_HeldBatch(batch, partition.leader_epoch, pending))
 
     def close(self) -> None:
-        """Drop the batches that still await the transaction coordinator. The producer will resend them."""
+        """Drop the batches that still await the transaction host. The producer will resend them."""
         for task in self._tasks:
             task.cancel()
 

@@ -1,4 +1,4 @@
-"""The TransactionService RPCs that a transaction coordinator serves. They drive its state machine."""
+"""The TransactionService RPCs that a transaction host serves. They drive its state machine."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""The transaction coordinator (called the transaction host here): its state machine, storage and markers."""
+"""The transaction host: its state machine, storage and markers."""

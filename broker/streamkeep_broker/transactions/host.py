@@ -1,4 +1,4 @@
-"""The transaction coordinator: serves the `__transaction_state` partitions that this broker leads.
+"""The transaction host: serves the `__transaction_state` partitions that this broker leads.
 
 A state transition is appended to the log and applied in the same event loop iteration. Its response and
 transaction markers are sent only after the record is replicated. If a request changes nothing, the broker
@@ -289,7 +289,7 @@ class TransactionShard:
 
 
 class TransactionHost(Host[TransactionShard]):
-    """The transaction coordinator: serves the `__transaction_state` partitions that this broker leads."""
+    """The transaction host: serves the `__transaction_state` partitions that this broker leads."""
 
     topic = TRANSACTIONS_TOPIC
     loading_error = TransactionHostUnavailableError

@@ -1,4 +1,4 @@
-"""The calls that partition leaders and group coordinators make to a transaction's coordinator (its host)."""
+"""The calls that partition leaders and group hosts make to a transaction's host."""
 
 from __future__ import annotations
 

@@ -186,7 +186,7 @@ async def _check_destination(cluster: Cluster, topic: TopicInfo, log: Salvage, c
 async def _has_records(cluster: Cluster, partition: TopicPartition, start: int, end: int) -> bool:
     """Return whether these offsets hold or held more than transaction markers.
 
-    After a recovery, a transaction coordinator may send a marker again, to a partition that is now empty.
+    After a recovery, a transaction host may send a marker again, to a partition that is now empty.
     """
     from streamkeep import Consumer
     from streamkeep.errors import OffsetOutOfRangeError

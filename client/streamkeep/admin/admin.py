@@ -963,7 +963,7 @@ class Admin:
 
     async def abort_hanging_transaction(self, hanging: OpenTransaction) -> None:
         """Write the abort marker for a hanging transaction, which is open in a partition but unknown to every
-        transaction coordinator.
+        transaction host.
 
         Raises InvalidTransactionStateError if the transaction is not hanging.
         """

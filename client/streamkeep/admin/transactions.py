@@ -25,7 +25,7 @@ class OpenTransaction(NamedTuple):
     first_offset: int
     start_time_ms: int
     transactional_id: str | None = None
-    """The transactional id. None means that the transaction is hanging: no transaction coordinator will ever
+    """The transactional id. None means that the transaction is hanging: no transaction host will ever
     end it. An empty string means that the caller lacks the permissions to find out whether it has an id.
     """
 
@@ -38,7 +38,7 @@ class TransactionListing(NamedTuple):
 
 def expected_markers(transactions: Iterable[TransactionInfo]) -> dict[tuple[TopicPartition, int, int], str]:
     """Return the transactional id for each (partition, producer id, epoch) that still awaits a commit or
-    abort marker from a transaction coordinator. An open transaction that is not in the result is hanging.
+    abort marker from a transaction host. An open transaction that is not in the result is hanging.
     """
     expected = {}
     for each in transactions:

@@ -57,7 +57,7 @@ class Membership:
         self._assignment = 0
         self._session_timeout_s = self._grace_s = 0.0
         self._acknowledged_s = NEVER
-        """When the member sent the latest heartbeat or join that the group's coordinator has answered."""
+        """When the member sent the latest heartbeat or join that the group's host has answered."""
         self._broken_s: float | None = None
         self._is_over = False
         self._joined_s = 0.0
@@ -86,7 +86,7 @@ class Membership:
         self._broken_s = None
 
     def broken(self, now_s: float) -> None:
-        """Record that the stream to the group's coordinator has ended. Unless the member reconnects within
+        """Record that the stream to the group's host has ended. Unless the member reconnects within
         the grace period, its partitions may be reassigned.
         """
         if self._broken_s is None:
@@ -127,7 +127,7 @@ class Membership:
     # --- partitions ---
 
     def assign(self, assignment: Assignment) -> tuple[list[TopicPartition], list[TopicPartition]]:
-        """Apply the member's full assignment from the group's coordinator.
+        """Apply the member's full assignment from the group's host.
 
         Returns two lists: the partitions that are newly revoked, and those that were being revoked but are
         assigned again. Call `gain` to get the newly assigned partitions.
@@ -159,7 +159,7 @@ class Membership:
 
     def release(self, partitions: Iterable[TopicPartition]) -> OwnedPartitions:
         """Give up ownership of revoked partitions, once their records are processed and their offsets
-        committed. Returns the message that tells the group's coordinator which partitions the member still
+        committed. Returns the message that tells the group's host which partitions the member still
         owns.
         """
         for each in partitions:

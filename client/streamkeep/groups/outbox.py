@@ -65,14 +65,14 @@ class Outbox:
         return any(topic_partition in each.offsets for each in self._commits.values())
 
     def begin(self) -> None:
-        """Prepare for a new stream to the group's coordinator. Unanswered commits will be resent. Queued
+        """Prepare for a new stream to the group's host. Unanswered commits will be resent. Queued
         subscription and ownership updates are dropped, because the stream's join request includes both.
         """
         self.subscription = self.owned = None
         self._unsent = dict.fromkeys(self._commits)
 
     def take(self, member_epoch: int) -> MemberRequest:
-        """Build the next request to the group's coordinator from all queued messages that have not been sent.
+        """Build the next request to the group's host from all queued messages that have not been sent.
         The request may be empty.
         """
         unsent, self._unsent = self._unsent, {}

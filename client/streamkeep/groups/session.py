@@ -43,7 +43,7 @@ from streamkeep_proto.v1.groups_pb2 import (
 
 FIND_HOST_S = 5.0
 LEAVE_S = 1.0
-"""How long a member waits for the group's coordinator to confirm that it has left. The coordinator also
+"""How long a member waits for the group's host to confirm that it has left. The host also
 detects the departure by itself.
 """
 SILENT_S = 2.0
@@ -100,7 +100,7 @@ class Extension(Protocol):
     """
 
     def begin_stream(self) -> None:
-        """Called when a new stream to the group's coordinator has been opened. Messages sent on the previous
+        """Called when a new stream to the group's host has been opened. Messages sent on the previous
         stream may not have arrived.
         """
         ...
@@ -112,7 +112,7 @@ class Extension(Protocol):
         ...
 
     def receive(self, response: MemberResponse) -> None:
-        """Handle a response from the group's coordinator. Raising a retriable StreamkeepError makes the
+        """Handle a response from the group's host. Raising a retriable StreamkeepError makes the
         session reopen the stream, and raising any other StreamkeepError ends the session.
         """
         ...
@@ -136,7 +136,7 @@ class MemberSession:
         self._running: asyncio.Task[None] | None = None
         self._woken = asyncio.Event()
         self.is_accepted = False
-        """Whether the group's coordinator has accepted the member on the current stream."""
+        """Whether the group's host has accepted the member on the current stream."""
         self._end: StreamkeepError | None = None
         """Why the current stream was ended, if the broker gave a reason or stopped responding."""
         self._stream: MemberStream | None = None
@@ -160,7 +160,7 @@ class MemberSession:
         self._woken.set()
 
     def subscribe(self, subscription: Subscription) -> None:
-        """Replace the member's topic subscription, and send the new one to the group's coordinator."""
+        """Replace the member's topic subscription, and send the new one to the group's host."""
         self._request.subscription.CopyFrom(subscription)
         self._outbox.subscription = subscription
         self._woken.set()
@@ -180,7 +180,7 @@ class MemberSession:
         return self._outbox.is_committing(topic_partition)
 
     def release(self, partitions: Iterable[TopicPartition]) -> None:
-        """Give up these partitions, and tell the group's coordinator which ones the member still owns."""
+        """Give up these partitions, and tell the group's host which ones the member still owns."""
         self._outbox.owned = self.membership.release(partitions)
         self._woken.set()
 

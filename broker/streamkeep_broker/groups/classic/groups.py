@@ -51,7 +51,7 @@ class ClassicGroups:
         """Start serving once the groups are loaded from the log.
 
         Session timeouts start counting only after a delay (`GroupEnvironment.takeover_s`), during which the
-        previous group coordinator may not know that it was replaced, and may still answer heartbeats.
+        previous group host may not know that it was replaced, and may still answer heartbeats.
         """
         now_s = self._clock.monotonic() + self._environment.takeover_s()
         for group in self._store.groups:

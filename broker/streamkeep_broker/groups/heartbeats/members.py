@@ -263,7 +263,7 @@ class HeartbeatMembers:
         if request.owned is None and state.needs_report(member, self._now_s()):
             # Clients send all fields again after an error. The protocol has no other way to ask for them.
             raise UnavailableError(
-                "the group coordinator needs to know which partitions this member owns; send a heartbeat "
+                "the group host needs to know which partitions this member owns; send a heartbeat "
                 "that lists them"
             )
 

@@ -68,7 +68,7 @@ class Reconciliation:
         return self._unconfirmed.partitions if self._unconfirmed else frozenset()
 
     def resume(self, member: Member, epoch: int, now_s: float) -> None:
-        """Rebuild the state of a client that got its last assignment from the previous group coordinator.
+        """Rebuild the state of a client that got its last assignment from the previous group host.
 
         `epoch` is the member epoch of that assignment.
         """

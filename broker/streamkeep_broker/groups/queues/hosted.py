@@ -1,4 +1,4 @@
-"""Runs one work queue on the broker that is its group coordinator.
+"""Runs one work queue on the broker that is its group host.
 
 The queue works in a loop. Each iteration (a *turn*) applies the outcomes that members have reported
 (*settlements*), leases records to members, and appends one state change to the log. The responses are sent

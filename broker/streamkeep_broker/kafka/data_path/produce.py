@@ -60,7 +60,7 @@ _TRANSACTIONS_V2_SINCE: Final = 12
 _OVERRIDES: Final[Overrides] = {
     errors_pb2.AUTHORIZATION_FAILED: ErrorCode.CLUSTER_AUTHORIZATION_FAILED,  # another user's producer id
     errors_pb2.CORRUPT_LOG: ErrorCode.KAFKA_STORAGE_ERROR,
-    # In a Produce response, clients retry NOT_ENOUGH_REPLICAS, but not a transaction coordinator's errors.
+    # In a Produce response, clients retry NOT_ENOUGH_REPLICAS, but not a transaction host's errors.
     errors_pb2.CONCURRENT_TRANSACTIONS: ErrorCode.NOT_ENOUGH_REPLICAS,
     errors_pb2.TRANSACTION_HOST_UNAVAILABLE: ErrorCode.NOT_ENOUGH_REPLICAS,
     # Clients treat DUPLICATE_SEQUENCE_NUMBER as success, but the batch may never have been stored: the
@@ -284,7 +284,7 @@ class Produce:
         return partition
 
     async def _verify(self, topic: str, index: int, header: BatchHeader) -> None:
-        """Raise StreamkeepError unless the transaction coordinator confirms that this batch may be appended.
+        """Raise StreamkeepError unless the transaction host confirms that this batch may be appended.
 
         The coordinator is asked at most once per request, about all of the request's partitions together.
         """

@@ -1,4 +1,4 @@
-"""Verifies a Kafka producer's transactional batches with the transaction coordinator.
+"""Verifies a Kafka producer's transactional batches with the transaction host.
 
 The coordinator fences outdated producers, and returns the producer epoch to store the batches under.
 """
@@ -20,7 +20,7 @@ from streamkeep_common.errors import NotLeaderError
 class VerifiedPartitions:
     """Remembers which partitions are known to be in a connection's latest transaction.
 
-    This saves a call to the transaction coordinator for each later batch of that transaction.
+    This saves a call to the transaction host for each later batch of that transaction.
     """
 
     def __init__(self) -> None:
@@ -30,7 +30,7 @@ class VerifiedPartitions:
         """The verified partitions, each with its leader epoch at the time of the verification."""
 
     async def verify(self, hosts: HostCalls, writer: KafkaWriter, partitions: Sequence[Partition]) -> None:
-        """Have the transaction coordinator verify that the producer may write to these partitions.
+        """Have the transaction host verify that the producer may write to these partitions.
 
         The call is skipped if they were all verified before and the transaction is still open in them. Raises
         StreamkeepError if the coordinator refuses or cannot be reached.
@@ -46,7 +46,7 @@ class VerifiedPartitions:
     def stored_epoch(self, partition: Partition) -> int:
         """Return the producer epoch under which to store a transactional batch in this partition.
 
-        The transaction coordinator supplied that epoch when it confirmed that the partition is in the
+        The transaction host supplied that epoch when it confirmed that the partition is in the
         transaction. Raises NotLeaderError if the leader epoch has changed since then, because another leader
         may have written the transaction's marker in the meantime.
         """

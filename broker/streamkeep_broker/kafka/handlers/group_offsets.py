@@ -418,9 +418,7 @@ def _check_knows_topics(group: Group, image: ClusterImage) -> None:
         if topic_id not in image.topics and committed.commit_time_ms >= recovered_ms
     }
     if any(int.from_bytes(each[TOPIC_ID_PREFIX_BYTES:ID_BYTES]) > image.index for each in unknown):
-        raise GroupLoadingError(
-            "the group coordinator does not have metadata for a requested topic yet; try again"
-        )
+        raise GroupLoadingError("the group host does not have metadata for a requested topic yet; try again")
 
 
 def _without_offsets(name: str, numbers: Iterable[int], code: int) -> wire.OffsetFetchResponseTopic:

@@ -1,4 +1,4 @@
-"""Handles the requests that Kafka's clients send to a transaction coordinator."""
+"""Handles the requests that Kafka's clients send to a transaction host."""
 
 from __future__ import annotations
 

@@ -124,9 +124,7 @@ def _check_fetch(caller: Caller, asked: GroupPartitions) -> Refusal:
         if each.topic_id not in image.topics
     )
     if max(created_at, default=0) > image.index:
-        return GroupLoadingError(
-            "the group coordinator does not have metadata for a requested topic yet; try again"
-        )
+        return GroupLoadingError("the group host does not have metadata for a requested topic yet; try again")
     refusals = (caller.check_topic_id(DESCRIBE, each.topic_id) for each in asked.topics)
     return next(filter(None, refusals), None)
 

@@ -1,6 +1,6 @@
 """Reads the partitions that a group assigns to a consumer.
 
-This module connects the member's session with the group coordinator, the fetcher and the application's
+This module connects the member's session with the group host, the fetcher and the application's
 rebalance hooks. `Holdings` decides which partitions may be read and which must be released, and this module
 carries that out.
 """

@@ -153,7 +153,7 @@ class NamedConsumers:
 
 class TransactionOffsets:
     """The offsets that one transaction commits for one consumer. They are collected while the transaction is
-    open, and sent to the group coordinator just before the commit.
+    open, and sent to the group host just before the commit.
     """
 
     def __init__(self, consumer: Member, *, began_s: float) -> None:
@@ -182,7 +182,7 @@ class TransactionOffsets:
             self.add(None)
 
     async def stage(self, session: TransactionSession) -> None:
-        """Send the transaction's offsets to the group coordinator. Raises if a rebalance may have let another
+        """Send the transaction's offsets to the group host. Raises if a rebalance may have let another
         member process the same records.
         """
         # Check only after sending, to avoid a race: once the offsets are pending, a partition's next owner

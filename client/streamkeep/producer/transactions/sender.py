@@ -1,6 +1,6 @@
 """The sender of a producer with a transactional id.
 
-The producer id and epoch come from the transaction coordinator. An idempotent producer raises its own epoch
+The producer id and epoch come from the transaction host. An idempotent producer raises its own epoch
 after giving up on a batch, but this sender must not, because the next epoch belongs to the next transaction.
 The first batch that fails therefore fails the transaction, and nothing more is sent until another one begins.
 """
@@ -66,7 +66,7 @@ class TransactionalSender(Sender):
     def _fail(self, queue: PartitionQueue, batches: list[Batch], error: StreamkeepError) -> None:
         if isinstance(error, ProducerFencedError):
             # The partition leader sees only a stale epoch, which a transaction timeout also causes. Only the
-            # transaction coordinator knows whether this producer was really fenced.
+            # transaction host knows whether this producer was really fenced.
             error = TransactionAbortedError(
                 f"the transaction was aborted by the broker that coordinates it: {error.message}"
             )

@@ -38,7 +38,7 @@ _logger = get_logger(__name__)
 
 
 class TransactionSession:
-    """A producer's session with its transaction coordinator. It holds the producer id and epoch (the ticket)
+    """A producer's session with its transaction host. It holds the producer id and epoch (the ticket)
     of the current transaction. Callers must make only one request at a time.
     """
 
@@ -126,7 +126,7 @@ class TransactionSession:
         self._tied_members[member.group] = member.member_id
 
     async def tie(self, member: GroupMember) -> None:
-        """Ask the group coordinator to abort this producer's transaction if it removes `member` from the
+        """Ask the group host to abort this producer's transaction if it removes `member` from the
         group. If the request fails, the error is only logged.
         """
         # This only saves the partitions' next owners from waiting for the transaction to time out. A removed

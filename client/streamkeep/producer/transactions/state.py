@@ -3,7 +3,7 @@
     OPEN --commit--> FLUSHING --all acknowledged--> IN_DOUBT --answer--> COMMITTED or ABORTED
 
 Until the commit is sent, the producer can treat the transaction as aborted without asking a broker, since
-only the producer ever commits. After that, only the transaction coordinator knows the outcome.
+only the producer ever commits. After that, only the transaction host knows the outcome.
 """
 
 from __future__ import annotations
