@@ -15,7 +15,7 @@ ENVIRONMENT: Final = "environment"
 MACHINE: Final = "machine"
 
 _COMMON_OPTIONS: Final = ("allow_http", "proxy_url", "timeout")
-_OPTIONS: Final = {
+_OPTIONS: Final[Mapping[str, tuple[str, ...]]] = {
     "s3": (
         "endpoint",
         "region",
@@ -33,7 +33,7 @@ _OPTIONS: Final = {
 }
 _URL: Final = re.compile(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", re.ASCII)
 
-_KEYS: Final = {
+_KEYS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     "s3": {
         "access_key_id": ("AWS_ACCESS_KEY_ID",),
         "secret_access_key": ("AWS_SECRET_ACCESS_KEY",),
@@ -54,7 +54,7 @@ _KEYS: Final = {
 }
 """Each provider's keys, with the environment variables that may hold them."""
 
-_SUFFICIENT: Final = {
+_SUFFICIENT: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     "s3": {"access_key": ("access_key_id", "secret_access_key")},
     "gs": {name: (name,) for name in _KEYS["gs"]},
     "az": {
