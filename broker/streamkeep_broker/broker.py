@@ -24,6 +24,7 @@ from streamkeep_common.access.control import AccessControl
 from streamkeep_common.coordinators import CoordinatorAddresses
 from streamkeep_common.errors import ShuttingDownError
 from streamkeep_common.image import MAX_FEATURE_LEVEL, MIN_FEATURE_LEVEL, ImageDelta
+from streamkeep_common.image.features import JOURNAL_FEATURE_LEVEL
 from streamkeep_common.limits import ID_BYTES
 from streamkeep_common.seams import Clock, Disk, Listener, Network, Service, Workers
 from streamkeep_common.seams.running_time import RunningClock
@@ -389,6 +390,7 @@ class Broker:
         registered = self.session.registered
         if registered is None or self.watch.image.index < registered.metadata_index:
             return
+        self.logs.journals.may_create = self.watch.image.feature_level >= JOURNAL_FEATURE_LEVEL
         if self._begun_at is None:
             self._begun_at = self._clock.monotonic()
             self.partitions.begin(self.watch.image)

@@ -82,7 +82,7 @@ class BrokerMetrics:
         )
 
     def watch_logs(self, logs: LogManager) -> None:
-        """Export the numbers of remembered producers and of orphaned logs."""
+        """Export the numbers of remembered producers and of orphaned logs, and the journals' work."""
         gauge = self._metrics.gauge
         gauge("producer_ids", "Remembered producers, counted once for each partition").set_function(
             logs.producer_limit.count
@@ -92,6 +92,22 @@ class BrokerMetrics:
         ).set_function(lambda: logs.producer_limit.evicted)
         gauge("orphaned_logs", "Logs that are kept although the cluster no longer knows them").set_function(
             lambda: sum(len(each.orphaned) for each in logs.open_directories)
+        )
+        self._watch_journals(logs)
+
+    def _watch_journals(self, logs: LogManager) -> None:
+        gauge, counts = self._metrics.gauge, logs.journals.counts
+        gauge("journals", "Log directories whose journal is in use").set_function(
+            lambda: sum(each.journal is not None for each in logs.open_directories)
+        )
+        gauge("journal_flushes", "Flushes since startup that took one write to a journal").set_function(
+            lambda: counts.entries
+        )
+        gauge("journal_written_bytes", "Bytes written to journals since startup").set_function(
+            lambda: counts.written_bytes
+        )
+        gauge("journal_overflows", "Logs synced since startup because a journal was full").set_function(
+            lambda: counts.overflows
         )
 
     def flushed(self, seconds: float) -> None:

@@ -59,6 +59,13 @@ flush_data: Callable[[int], None] = getattr(os, "fdatasync", flush_file) if IS_L
 """Makes a file's data and size durable, and on Linux saves the work of flushing its times."""
 
 
+DURABLE_WRITES: Final[int] = getattr(os, "O_DSYNC", 0) if IS_LINUX else 0
+"""The flag for `os.open` that makes each write durable, or 0 if each must be followed by `flush_data`.
+
+macOS has such a flag too, but it leaves the data in the drive's cache.
+"""
+
+
 def flush_directory(path: Path) -> None:
     """Make a directory's entries durable. Windows has no such call."""
     if IS_UNIX:

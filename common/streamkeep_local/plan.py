@@ -25,6 +25,8 @@ MAX_BROKERS = 99
 KAFKA_PORT = 9092
 KAFKA_LISTEN = "listeners.kafka.listen"
 KAFKA_ADVERTISED = "listeners.kafka.advertised"
+JOURNAL_BYTES = "4MiB"
+"""The size of a local broker's journal, which it has to fill with zeros when it first starts."""
 KAFKA_SETTINGS = {"listeners.kafka.protocol": "kafka", "kafka_auto_create_topics": "on"}
 """The settings of a local broker that serves Kafka clients, besides the address in KAFKA_LISTEN."""
 OUTSIDE_ADVERTISED = "listeners.outside.advertised"
@@ -87,6 +89,7 @@ class ServerPlan:
         else:
             addresses = ",".join(coordinator.address for coordinator in coordinators)
             own = ["--data-dirs", str(self.data_dir), "--coordinators", addresses]
+            own += ["--journal-bytes", JOURNAL_BYTES]
         settings = (*self._listeners().items(), *self.settings)
         flags = [word for name, text in settings for word in (f"--{name.replace('_', '-')}", text)]
         return ["-m", f"streamkeep_{self.role}", *common, *own, *flags]

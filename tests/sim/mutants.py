@@ -36,6 +36,7 @@ from tests.sim import bucket_mutants
 from tests.sim.classic import mutants as classic_mutants
 from tests.sim.disk.files import SimFile
 from tests.sim.groups import mutants as groups_mutants
+from tests.sim.journal import mutants as journal_mutants
 from tests.sim.kafka_transactions import mutants as kafka_transactions_mutants
 from tests.sim.mirroring import mutants as mirroring_mutants
 from tests.sim.mutant import Mutant, StumbledError, look_with
@@ -184,6 +185,7 @@ MUTANTS = (
         in_the_simulated_quorum,
     ),
     *replication_mutants.MUTANTS,
+    *journal_mutants.MUTANTS,
     *groups_mutants.MUTANTS,
     *classic_mutants.MUTANTS,
     *transactions_mutants.MUTANTS,

@@ -19,6 +19,13 @@ from tests.sim.simulation import Machine, Simulation
 DATA = "/data"
 
 
+def journal_bytes(simulation: Simulation, host: str) -> str:
+    """The size of a host's journal: so small that it wraps and fills, or none. It changes with time."""
+    return random.Random(f"{simulation.seed}/{host}/{simulation.loop.time()}").choice(
+        ("0", "64KiB", "64KiB", "256KiB")
+    )
+
+
 class SimHost:
     """A disk, and the incarnations of the one server that uses it."""
 
@@ -132,6 +139,7 @@ class WholeCluster:
                 "coordinators": ",".join(self.coordinator_addresses),
                 "data_dirs": str(Path(DATA)),
                 "min_free_bytes": "0",
+                "journal_bytes": journal_bytes(self.simulation, host.name),
                 "rack": host.name.replace("broker", "rack"),
                 **self._broker_settings,
             }

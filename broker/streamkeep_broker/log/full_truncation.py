@@ -17,6 +17,7 @@ from streamkeep_broker.log.segment.files import (
     COMPACTION_NAME,
     COPIED_COMPACTION_NAME,
     FULL_TRUNCATION_NAME,
+    INCOMPLETE_NAME,
     LEADER_EPOCHS_NAME,
     LOG_SUFFIX,
     REPLACE_NAME,
@@ -29,7 +30,7 @@ from streamkeep_broker.log.segment.files import (
 from streamkeep_common.seams import Disk
 
 _MAX_OFFSET = 2**63 - 1
-_OF_ALL = (LEADER_EPOCHS_NAME, REPLACE_NAME, COMPACTION_NAME, COPIED_COMPACTION_NAME)
+_OF_ALL = (LEADER_EPOCHS_NAME, REPLACE_NAME, COMPACTION_NAME, COPIED_COMPACTION_NAME, INCOMPLETE_NAME)
 
 
 def order_full_truncation(disk: Disk, directory: Path, offset: int) -> None:

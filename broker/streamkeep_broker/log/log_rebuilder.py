@@ -241,7 +241,7 @@ class LogRebuilder:
     ) -> None:
         log_dir.directory.check_readable()
         log.suspend(lowered)
-        await log_dir.volume.flusher.withdraw(log)
+        await log_dir.withdraw(log)
         await self._lower_checkpoint(log_dir, log)
         log.cancel_pending_removals()
         await self._retry(log_dir, work)
@@ -291,7 +291,7 @@ def _warn_of_loss(log: PartitionLog, end_offset: int) -> None:
 
 
 def _truncate_segments(disk: Disk, log: PartitionLog, cut: TruncationPoint) -> None:
-    truncate_segments(disk, log.segments, cut, flushed_end_offset=log.flushed_end_offset)
+    truncate_segments(disk, log.segments, cut, synced_end_offset=log.synced_end_offset)
 
 
 def _order_full_truncation(disk: Disk, log: PartitionLog, offset: int) -> None:

@@ -35,6 +35,7 @@ class LogMaintenance:
     """Runs retention, checkpoints and free space checks periodically on each open log directory.
 
     `open_rest` is called with a directory to retry opening those of its logs that failed to open earlier.
+    `create_journal` is called with a directory that may need a journal.
     """
 
     def __init__(
@@ -42,6 +43,7 @@ class LogMaintenance:
         directories: Iterable[OpenDirectory],
         *,
         open_rest: _Work,
+        create_journal: _Work,
         clock: Clock,
         retention_clock: RetentionClock,
         retention_check_ms: int,
@@ -51,6 +53,7 @@ class LogMaintenance:
     ) -> None:
         self._directories = list(directories)
         self._open_rest = open_rest
+        self._create_journal = create_journal
         self._clock = clock
         self._time = retention_clock
         self._producer_expiration_ms = producer_expiration_ms
@@ -131,6 +134,8 @@ class LogMaintenance:
     async def _checkpoint(self, log_dir: OpenDirectory) -> None:
         """Schedule a flush of each log that has unflushed data, and write the directory's checkpoint file."""
         log_dir.flush_unhurried()
+        if log_dir.journal is not None:
+            log_dir.journal.begin_checkpoint()
         await log_dir.checkpoint()
 
     async def _checkpoint_when_due(self, log_dir: OpenDirectory) -> None:
@@ -141,17 +146,21 @@ class LogMaintenance:
     async def _make_room(self, log_dir: OpenDirectory) -> None:
         """Remove the files of deleted segments and logs, and measure the directory's free space.
 
-        If the directory is full, retention runs first. If it has room, logs that failed to open are retried.
+        If the directory is full, retention runs first. If it has room, logs that failed to open are retried,
+        and a missing journal is created.
         """
         if log_dir.directory.is_full:
+            if log_dir.journal is not None:
+                log_dir.journal.begin_checkpoint()  # retention waits until a segment is synced
             await self._retain(log_dir)
         if log_dir.has_stale_checkpoints or log_dir.has_failed_checkpoint:
             await log_dir.checkpoint()
         await log_dir.removals.carry_out()
         await log_dir.volume.measure()
         log_dir.volume.flusher.retry()
-        if log_dir.unopened and not log_dir.directory.is_full:
+        if (log_dir.unopened or log_dir.awaits_replay) and not log_dir.directory.is_full:
             await self._open_logs(log_dir)
+        await self._create_journal(log_dir)
 
     async def _open_logs(self, log_dir: OpenDirectory) -> None:
         """Try again to open the logs that failed to open. If one opens, notify the broker so that it hosts

@@ -19,8 +19,8 @@ from streamkeep_broker.log.background.scrubber import Scrubber
 from streamkeep_broker.log.background.value_hashes import HashedValues, hash_last_values
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
 from streamkeep_broker.log.directories.directory import LogDirectory, Reserve
-from streamkeep_broker.log.directories.flusher import ignore_flush_time
 from streamkeep_broker.log.directories.identity import read_boot_id
+from streamkeep_broker.log.directories.journal_setup import JournalSetup
 from streamkeep_broker.log.directories.log_opener import LogOpener
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.directories.open_logs import OpenLogs
@@ -54,7 +54,7 @@ Logs that are not flushed by then go through recovery at the next start.
 """
 
 STOP_TIMEOUT_PER_LOG_S = 0.005
-"""What each log adds to that time, because a single system call may flush all of them."""
+"""What each log adds to that time, because progress shows only after a flush of many logs."""
 
 HUNG_FLUSH_S = 20.0
 """A disk whose flush takes this long is considered hung rather than slow."""
@@ -103,7 +103,7 @@ class LogManager:
         """Whether the last shutdown was clean, or the directories are new."""
         self.boot_id = ""
         """The operating system's boot id."""
-        self.on_flush: Callable[[float], None] = ignore_flush_time
+        self.on_flush: Callable[[float], None] = lambda _seconds: None
         """Called after each flush with its duration in seconds. Set it before `start`."""
         self._disk = disk
         self._workers = workers
@@ -115,6 +115,7 @@ class LogManager:
         self._volumes: dict[int, Volume] = {}
         self._open: list[OpenDirectory] = []
         self._logs = OpenLogs(disk, self._files)
+        self.journals = JournalSetup(disk=disk, rng=rng, size_bytes=settings.journal_bytes)
         self._upkeep: LogMaintenance | None = None
         self._heavy_work = heavy_work or WorkOnThread(disk, workers)
         self.retention_clock = expiry = RetentionClock(clock)
@@ -157,6 +158,7 @@ class LogManager:
         self._upkeep = LogMaintenance(
             self._open,
             open_rest=opening.open_rest,
+            create_journal=self.journals.create,
             clock=self._clock,
             retention_clock=self.retention_clock,
             retention_check_ms=self._settings.retention_check_ms,
@@ -205,7 +207,7 @@ class LogManager:
             log_dir.claim.lock.release()
 
     def _closing_progress(self) -> tuple[int, int]:
-        return sum(log.flushed_end_offset for log in self._logs), sum(each.closed_logs for each in self._open)
+        return sum(log.synced_end_offset for log in self._logs), sum(each.closed_logs for each in self._open)
 
     async def bind_cluster(self, cluster_id: str, cluster_epoch: int) -> None:
         """Store the cluster id and cluster epoch in each log directory, so that no other cluster can use it.
@@ -260,7 +262,7 @@ class LogManager:
         path = log_dir.path / directory_name(topic_id, topic, partition)
         if log_dir.is_being_removed(path.name):
             raise RemovalPendingError(f"{path} is still being removed")
-        if path.name in log_dir.unopened:
+        if path.name in log_dir.unopened or not log_dir.logs_were_opened:
             raise StorageFailedError(
                 f"{path} cannot be opened yet: {log_dir.directory.reason or 'see the broker log'}"
             )
@@ -476,7 +478,7 @@ class LogManager:
         The broker tolerates more replication lag while this value is high. Hung disks are left out, because
         one of them would raise that tolerance without limit, even for partitions on healthy disks.
         """
-        delays_s = (volume.flusher.delay_s for volume in self._volumes.values())
+        delays_s = (volume.flush_delay_s for volume in self._volumes.values())
         return max((delay_s for delay_s in delays_s if delay_s < HUNG_FLUSH_S), default=0.0)
 
     async def checkpoint(self) -> None:
@@ -486,6 +488,8 @@ class LogManager:
         when it is done.
         """
         for log_dir in self._open:
+            if log_dir.journal is not None:
+                await log_dir.journal.checkpoint()
             if not log_dir.directory.is_offline:
                 await log_dir.checkpoint()
 
@@ -495,6 +499,7 @@ class LogManager:
         opening = LogOpener(
             volumes=self._volumes,
             logs=self._logs,
+            journals=self.journals,
             disk=self._disk,
             workers=self._workers,
             clock=self._clock,
@@ -502,10 +507,9 @@ class LogManager:
             delete_delay_ms=FILE_DELETE_DELAY_MS,
             on_change=self._on_directory_change,
             on_flush=self.on_flush,
+            spare_descriptors=self._files.spare,
         )
         self._open = [opening.take(one) for one in held]
-        for log_dir in self._open:
-            log_dir.spare_descriptors = self._files.close_idle
         self.boot_id = read_boot_id(self._disk)
         self.clean_start = all(log_dir.claim.was_stopped_cleanly for log_dir in self._open)
         self.cluster_id = next(filter(None, (log_dir.identity.cluster_id for log_dir in self._open)), None)

@@ -5,7 +5,8 @@ uncached data and file deletions run on the log manager's worker threads. The lo
 other logs, and leaves the handling of disk failures to the log manager.
 
 The offsets always satisfy log_start <= last_stable <= high_watermark <= log_end. With durability `fsync`, the
-high watermark also does not advance past the flushed end offset.
+high watermark also does not advance past the flushed end offset. Records below that offset are durable
+in their segment or in the directory's journal. Those below the synced end offset are durable in the segment.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from typing import NamedTuple, NoReturn, Protocol, TypeVar
 from streamkeep_broker.log.compaction.cleaning import CleanedSegment
 from streamkeep_broker.log.compaction.extent import Extent, encode_extent
 from streamkeep_broker.log.compaction.replacement import cleaned_path
+from streamkeep_broker.log.journal.format import MAX_ITEM_BYTES, encode_item
 from streamkeep_broker.log.leader_epochs import EpochEnd, LeaderEpochs
 from streamkeep_broker.log.lookup import FoundOffset, LogView, find_max_timestamp, find_timestamp
 from streamkeep_broker.log.producers.producer_states import ProducerStates
@@ -184,6 +186,8 @@ class PartitionLog:
         "_recent",
         "_refused",
         "_segments",
+        "_unflushed",
+        "_unflushed_offset",
         "_worker",
         "cleaning",
         "compacted",
@@ -204,8 +208,10 @@ class PartitionLog:
         "settings",
         "skipped_offsets",
         "stored_start_offset",
+        "synced_end_offset",
         "topic",
         "topic_id",
+        "unflushed_bytes",
     )
 
     topic_id: bytes
@@ -217,8 +223,15 @@ class PartitionLog:
     stored_start_offset: int
     """The log start offset that recovery would find after a crash."""
     high_watermark: int
+    synced_end_offset: int
     flushed_end_offset: int
     log_end_offset: int
+    unflushed_bytes: int
+    """The size of the frames that were appended since the last flush began."""
+    _unflushed: list[bytes]
+    """Those frames, if they are few enough for the journal."""
+    _unflushed_offset: int
+    """The offset at which those frames begin."""
     compacted: Extent
     cut_epoch: int | None
     """For a mirror topic, the leader epoch of the last truncation that the cluster metadata required.
@@ -288,8 +301,9 @@ class PartitionLog:
         self.producers = recovered.producers
         self.log_start_offset = self.stored_start_offset = recovered.log_start_offset
         self.high_watermark = recovered.high_watermark
-        self.flushed_end_offset = recovered.flushed_end_offset
+        self.synced_end_offset = self.flushed_end_offset = recovered.flushed_end_offset
         self.log_end_offset = recovered.segments[-1].next_offset
+        self.begin_flush()  # what recovery found unflushed needs a sync
         self.lowered: Checkpoint | None = None
         """The offsets to checkpoint while the log is being truncated or quarantined, and otherwise None.
 
@@ -622,8 +636,7 @@ class PartitionLog:
         except OSError as error:
             self._roll_back_write(active, error)
             raise
-        self._segments.size_bytes += len(frames)
-        self.log_end_offset = active.next_offset
+        self._grew(frames, active.next_offset)
         epoch = 0
         for header in headers:
             if header.leader_epoch != epoch:
@@ -649,8 +662,15 @@ class PartitionLog:
             self._roll_back_write(active, error)
             raise
         self._recent.add(active, position, frame, next_offset)
-        self._segments.size_bytes += len(frame)
+        self._grew(frame, next_offset)
+
+    def _grew(self, frames: bytes, next_offset: int) -> None:
+        size = len(frames)
         self.log_end_offset = next_offset
+        self._segments.size_bytes += size
+        self.unflushed_bytes += size
+        if self.unflushed_bytes <= MAX_ITEM_BYTES:
+            self._unflushed.append(frames)
 
     def _refuse_append(self) -> NoReturn:
         raise StorageFailedError(self._refused) if self._refused else CorruptLogError(str(self._defects[0]))
@@ -713,7 +733,7 @@ class PartitionLog:
                 self._retained_since_ms,
                 now_ms=now_ms,
                 log_start_offset=self.log_start_offset,
-                high_watermark=self.high_watermark,
+                high_watermark=self._removable_end,
                 retention_ms=self.settings.retention_ms if retains else FOR_EVER,
                 retention_bytes=self.settings.retention_bytes if retains else FOR_EVER,
             )
@@ -723,6 +743,16 @@ class PartitionLog:
         self._raise_log_start(self._segments.all[0].base_offset)
         self._forget_aborted()
         return removed
+
+    @property
+    def _removable_end(self) -> int:
+        """The offset below which retention may remove segments.
+
+        Nothing syncs a removed segment. If the journal gave up its records, a crash before the new log start
+        is durable would leave it torn, and recovery would discard the segments that follow it.
+        """
+        is_journaled = self.synced_end_offset < self.flushed_end_offset
+        return min(self.high_watermark, self.synced_end_offset) if is_journaled else self.high_watermark
 
     def _retained_since_ms(self, number: int) -> int:
         """Return the time from which retention measures the age of the segment at index `number`.
@@ -758,6 +788,49 @@ class PartitionLog:
         """
         return self._segments.needs_flush
 
+    @property
+    def is_flushed(self) -> bool:
+        """Whether a flush would find nothing to do."""
+        return self.flushed_end_offset == self.log_end_offset and self._has_only_records()
+
+    def _has_only_records(self) -> bool:
+        return self._segments.has_only_records and not (
+            self.leader_epochs.has_unsaved or self._is_extent_unsaved
+        )
+
+    def journal_item(self) -> bytes | None:
+        """Return a journal item that makes the whole log durable, or None if there is no such item."""
+        size = self.unflushed_bytes
+        is_whole = self._unflushed_offset == self.flushed_end_offset and 0 < size <= MAX_ITEM_BYTES
+        if not (is_whole and self._has_only_records()):
+            return None
+        active, frames = self._segments.active, b"".join(self._unflushed)
+        key = self.topic_id, self.partition
+        return encode_item(key, active.base_offset, active.size - size, active.next_offset, frames)
+
+    def begin_flush(self) -> int:
+        """Record that a flush has taken on everything appended so far, and return the log end offset."""
+        self._unflushed, self.unflushed_bytes, self._unflushed_offset = [], 0, self.log_end_offset
+        return self.log_end_offset
+
+    def journaled(self, end_offset: int) -> None:
+        """Record that the journal has made the log durable up to `end_offset`, and notify the owner."""
+        if end_offset > self.flushed_end_offset:  # otherwise a sync of the files was quicker
+            self.flushed_end_offset = end_offset
+            self.owner.log_advanced()
+
+    def journaled_target(self) -> FlushTarget | None:
+        """Return the segments with records that are durable only in the journal, if there are any."""
+        if self.synced_end_offset == self.flushed_end_offset:
+            return None
+        return self._segments.journaled_target(
+            self.synced_end_offset, self.flushed_end_offset, is_read=self.owner.may_have_readers
+        )
+
+    def synced(self, end_offset: int) -> None:
+        """Record that the segments themselves are durable up to `end_offset`."""
+        self.synced_end_offset = max(self.synced_end_offset, end_offset)
+
     def flush_target(self) -> FlushTarget:
         """Begin a flush: return the files to sync and the offset up to which the log will then be durable.
 
@@ -768,12 +841,15 @@ class PartitionLog:
             self._save_leader_epochs()
         if self._is_extent_unsaved:
             self._save_extent()
-        return self._segments.begin_commit(self.flushed_end_offset, is_read=self.owner.may_have_readers)
+        target = self._segments.begin_commit(self.synced_end_offset, is_read=self.owner.may_have_readers)
+        self.begin_flush()
+        return target
 
     def flushed(self, end_offset: int) -> None:
         """Record that the flush begun by `flush_target` has made the log durable up to `end_offset`."""
         assert end_offset <= self.log_end_offset
         self.flushed_end_offset = max(self.flushed_end_offset, end_offset)
+        self.synced(end_offset)
         self._segments.end_commit()
 
     def _save_leader_epochs(self) -> None:
@@ -891,13 +967,15 @@ class PartitionLog:
         """Save the indexes and producer state, so that the next start need not rebuild them, and close the
         log.
 
-        Nothing is synced. For a clean shutdown, flush the log first and sync the file system afterwards.
-        Raises OSError.
+        The log's segments must be synced. The saved state is not: a start that finds it missing or incomplete
+        scans the log instead. Raises OSError.
         """
-        assert self.flushed_end_offset == self.log_end_offset and not self.needs_flush, "flush before closing"
-        self._segments.write_closing_state(self.producers)
+        assert self.synced_end_offset == self.log_end_offset and not self.needs_flush, "sync before closing"
         if self.leader_epochs.has_unsaved:
             self._save_leader_epochs()
+            self._segments.unsynced[-1].sync()
+            self._disk.sync_directory(self.path)
+        self._segments.write_closing_state(self.producers)
         self.close_files()
 
     def close_files(self) -> None:

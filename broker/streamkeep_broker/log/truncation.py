@@ -51,7 +51,7 @@ def find_truncation_point(
 
 
 def truncate_segments(
-    disk: Disk, segments: Sequence[Segment], cut: TruncationPoint, *, flushed_end_offset: int
+    disk: Disk, segments: Sequence[Segment], cut: TruncationPoint, *, synced_end_offset: int
 ) -> None:
     """Remove everything after the position `cut` from the log's files. Raises OSError.
 
@@ -61,7 +61,7 @@ def truncate_segments(
     kept = [segment for segment in segments if segment.base_offset < cut.base_offset]
     touched = segments[len(kept) :]
     for segment in kept:
-        if segment.next_offset > flushed_end_offset:  # this descriptor still reports write errors
+        if segment.next_offset > synced_end_offset:  # this descriptor still reports write errors
             segment.file.sync()
     _unseal(disk, touched)
     last, *gone = touched

@@ -33,7 +33,7 @@ COORDINATOR_SETTINGS: Final = {
 }
 """The coordinator settings of an in-process cluster, with long timeouts to tolerate a busy machine."""
 
-BROKER_SETTINGS: Final = {"min_free_bytes": "0"}
+BROKER_SETTINGS: Final = {"min_free_bytes": "0", "journal_bytes": "0"}
 
 _DATA: Final = "/data"
 _STOP_S: Final = 5.0

@@ -12,6 +12,7 @@ from streamkeep_common.seams.disk import (
     DiskLock,
     FileSystem,
     FileSystemSpace,
+    InPlaceFile,
     make_directories_durably,
 )
 from streamkeep_common.seams.network import (
@@ -47,6 +48,7 @@ __all__ = [
     "DiskLock",
     "FileSystem",
     "FileSystemSpace",
+    "InPlaceFile",
     "Headers",
     "Listener",
     "Network",

@@ -3,7 +3,7 @@
 All calls are synchronous. The caller decides what runs on the event loop (appends to the page cache, cached
 reads) and what runs on a worker thread (flushes, uncached reads, deletions). Failures are the system's
 OSError: ENOSPC for a full disk, EIO for a broken one. Data is durable only after `DiskFile.sync` or
-`FileSystem.sync`, and file names only after `sync_directory` or `FileSystem.sync`.
+`InPlaceFile.write_durably`, and file names only after `sync_directory`.
 """
 
 from __future__ import annotations
@@ -52,6 +52,19 @@ class DiskFile(Protocol):
     def close(self) -> None: ...
 
 
+class InPlaceFile(Protocol):
+    """An open file whose bytes can be overwritten."""
+
+    def write_durably(self, position: int, data: bytes) -> None:
+        """Write at `position`, which is at most the file's size, and make those bytes durable (O_DSYNC).
+
+        After an OSError or a power failure during the call, each of their sectors may be old or new.
+        """
+        ...
+
+    def close(self) -> None: ...
+
+
 class DiskLock(Protocol):
     """A held file lock. If it is not released earlier, it is released when the process exits."""
 
@@ -76,14 +89,6 @@ class FileSystem(Protocol):
 
     def space(self) -> FileSystemSpace: ...
 
-    def sync(self) -> None:
-        """Make everything written to the file system durable (syncfs), including other processes' writes.
-
-        Raises OSError for write-back errors since the last call, or since this object was opened. Raises
-        ENOSYS if the system cannot report such errors; the caller must then sync each file.
-        """
-        ...
-
     def close(self) -> None: ...
 
 
@@ -95,6 +100,10 @@ class Disk(Protocol):
 
         Raises FileNotFoundError if it is missing and `create` is false.
         """
+        ...
+
+    def open_in_place(self, path: Path) -> InPlaceFile:
+        """Open an existing file for overwriting. Raises FileNotFoundError if it is missing."""
         ...
 
     def read_file(self, path: Path) -> bytes:

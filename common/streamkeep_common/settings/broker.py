@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Literal
 
-from streamkeep_common.limits import GIB, MAX_MESSAGE_BYTES, MIB
+from streamkeep_common.limits import GIB, KIB, MAX_MESSAGE_BYTES, MIB
 from streamkeep_common.settings.authorization import AUTHORIZATION, AuthorizationSettings
 from streamkeep_common.settings.common import ADVERTISED, LOG_FORMAT, LOG_LEVEL, METRICS_LISTEN, process_id
 from streamkeep_common.settings.listeners import (
@@ -123,6 +123,13 @@ BROKER_SETTINGS = SettingsTable(
             "5000",
             "How often high watermarks, log start offsets and recovery points are checkpointed, to shorten "
             "recovery.",
+        ),
+        (
+            "journal_bytes",
+            size(64 * KIB, GIB, special=[(0, "no journal")]),
+            str(64 * MIB),
+            "The size of the journal in each log directory, which makes small writes to many partitions "
+            "durable with one disk write. Default 64 MiB.",
         ),
         (
             "producer_expiration_ms",
@@ -285,6 +292,7 @@ class BrokerSettings(AuthorizationSettings):
     scrub_interval_ms: int
     scrub_rate_bytes: int
     checkpoint_ms: int
+    journal_bytes: int
     producer_expiration_ms: int
     max_producer_ids: int
     group_session_timeout_ms: int

@@ -28,8 +28,7 @@ class SimDisk:
 
     Knobs: `cached` False makes every `read_cached` miss; `before_sync` is called with the path of every
     sync before it does anything, on the thread that syncs (block there for a slow disk); opening more than
-    `max_open_files` fails with EMFILE. Counters: `file_syncs`, `file_system_syncs`, `directory_syncs`,
-    `open_files`.
+    `max_open_files` fails with EMFILE. Counters: `file_syncs`, `directory_syncs`, `open_files`.
     """
 
     def __init__(
@@ -43,11 +42,10 @@ class SimDisk:
         self.cached = True
         self.before_sync: Callable[[Path], None] = lambda path: None
         self.file_syncs = 0
-        self.file_system_syncs = 0
         self.directory_syncs = 0
         self.open_files = 0
         self.max_open_files = 1 << 20
-        self._rng = rng
+        self.rng = rng
         self._now_ms = now_ms
         self._life = 0
         self._locks: dict[Path, SimLock] = {}
@@ -74,7 +72,7 @@ class SimDisk:
         self.kill()
         durable, visible = (self._nodes(self._root, durable=flag) for flag in (True, False))
         for node in list(dict.fromkeys([self._root, *durable, *visible])):
-            node.cut_power(self._rng)
+            node.cut_power(self.rng)
         self._recount()
         self._new_boot_id()
 
@@ -95,6 +93,11 @@ class SimDisk:
     def fail(self, operation: Operation, *, error: int = errno.EIO, under: Path = Path("/")) -> None:
         """From now on every such operation under a path raises OSError. Bytes of a failed sync are lost."""
         self._failures.append((operation, under, error))
+
+    def sync_all(self) -> None:
+        """The kernel writes everything back."""
+        for mount in self._mounts.values():
+            sync_mount(mount)
 
     def heal(self) -> None:
         """End all failures."""
@@ -120,6 +123,9 @@ class SimDisk:
         if create and not self.exists(path):
             self._create(path)
         return SimFile(self, path, self._file(path))
+
+    def open_in_place(self, path: Path) -> SimFile:
+        return self.open(path)
 
     def read_file(self, path: Path) -> bytes:
         self.check("read", path)
@@ -268,20 +274,16 @@ class SimDisk:
         mounted = DirectoryNode(Mount(len(self._mounts) + 1, capacity))
         self._directory(path.parent).put(path.name, mounted)
         self._mounts[path] = mounted.mount
-        self._sync_all()
+        self.sync_all()
 
     def _new_boot_id(self) -> None:
         self.make_directories(BOOT_ID.parent)
         self.remove_file(BOOT_ID)
-        boot_id = uuid.UUID(int=self._rng.getrandbits(128), version=4)
+        boot_id = uuid.UUID(int=self.rng.getrandbits(128), version=4)
         file = self.open(BOOT_ID, create=True)
         self._file(BOOT_ID).append(f"{boot_id}\n".encode())  # it takes no room
         file.close()
-        self._sync_all()
-
-    def _sync_all(self) -> None:
-        for mount in self._mounts.values():
-            sync_mount(mount)
+        self.sync_all()
 
     def _recount(self) -> None:
         """After a power cut: what is linked is used, and nothing is dirty."""

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from streamkeep_common.seams import FileSystemSpace
-from tests.sim.disk.nodes import FileNode, Mount, sync_mount
+from tests.sim.disk.nodes import FileNode, Mount
 
 if TYPE_CHECKING:
     from tests.sim.disk import SimDisk
@@ -55,6 +55,18 @@ class SimFile:
         if len(data) > room:
             raise disk_error(errno.ENOSPC, self._path)
 
+    def write_durably(self, position: int, data: bytes) -> None:
+        self._check()
+        self._disk.check("write", self._path)
+        assert position <= len(self._node.content), "a write must not leave a hole"
+        room = max(0, self._node.mount.capacity - self._node.mount.used)
+        fitting = len(self._node.content) - position + room
+        self._node.overwrite(position, data[:fitting])
+        self._node.modified_ms = self._disk.now_ms()
+        if len(data) > fitting:
+            raise disk_error(errno.ENOSPC, self._path)
+        self.sync()
+
     def truncate(self, size: int) -> None:
         self._check()
         self._disk.check("write", self._path)
@@ -71,6 +83,7 @@ class SimFile:
             self._disk.check("sync", self._path)
         except OSError:
             self._node.forget_changes()
+            self._node.tear_overwrites(self._disk.rng)
             raise
         self._disk.file_syncs += 1
         self._node.sync()
@@ -104,18 +117,6 @@ class SimFileSystem:
     def space(self) -> FileSystemSpace:
         self._disk.check_life(self._life, self._path)
         return FileSystemSpace(self._mount.capacity, max(0, self._mount.capacity - self._mount.used))
-
-    def sync(self) -> None:
-        self._disk.before_sync(self._path)
-        self._disk.check_life(self._life, self._path)
-        try:
-            self._disk.check("sync", self._path)
-        except OSError:
-            for file in list(self._mount.dirty_files):
-                file.forget_changes()
-            raise
-        self._disk.file_system_syncs += 1
-        sync_mount(self._mount)
 
     def close(self) -> None:
         """Nothing is held."""

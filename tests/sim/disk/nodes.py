@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from collections import deque
 
+SECTOR_BYTES = 512
+
 
 class Mount:
     """One file system: its room, and what of it is not durable yet (dicts, for their order)."""
@@ -25,6 +27,7 @@ class FileNode:
         self.content = bytearray()
         self.durable = bytearray()
         self.changes: deque[tuple[int, bytes | None]] = deque()  # (position, data), or (size, None) for a cut
+        self.overwrites: list[tuple[int, bytes]] = []  # their sectors reach the disk in any order
         self.modified_ms = modified_ms
         self.links = 0
         self.opened = 0
@@ -34,6 +37,24 @@ class FileNode:
         self.content += data
         self.mount.used += len(data)
         self.mount.dirty_files[self] = None
+
+    def overwrite(self, position: int, data: bytes) -> None:
+        """What goes beyond the end is appended."""
+        within = data[: len(self.content) - position]
+        self.content[position : position + len(within)] = within
+        self.overwrites.append((position, within))
+        if len(data) > len(within):
+            self.append(data[len(within) :])
+
+    def tear_overwrites(self, rng: random.Random) -> None:
+        """Any subset of their sectors is durable, and the others never will be."""
+        for position, data in self.overwrites:
+            share, end = rng.choice((0.0, 0.5, 0.9, 1.0)), position + len(data)
+            for sector in range(position - position % SECTOR_BYTES, end, SECTOR_BYTES):
+                start = max(sector, position)
+                if rng.random() < share:
+                    _apply(self.durable, start, data[start - position : sector + SECTOR_BYTES - position])
+        self.overwrites.clear()
 
     def truncate(self, size: int) -> None:
         self.changes.append((size, None))
@@ -46,6 +67,8 @@ class FileNode:
         self.mount.dirty_files.pop(self, None)
         while self.changes:
             _apply(self.durable, *self.changes.popleft())
+        while self.overwrites:
+            _apply(self.durable, *self.overwrites.pop(0))
 
     def forget_changes(self) -> None:
         """A failed write-back: the kernel calls the pages clean although they never reached the disk."""
@@ -62,6 +85,7 @@ class FileNode:
             if data is not None and rng.random() < 0.5:
                 _apply(self.durable, position, data[: rng.randint(0, len(data))])
         self.changes.clear()
+        self.tear_overwrites(rng)
         self.mount.used += len(self.durable) - len(self.content)
         self.content = bytearray(self.durable)
 

@@ -13,7 +13,7 @@ from streamkeep_common.settings import BrokerSettings
 from tests.sim.disk import SimDisk
 from tests.sim.simulation import Machine, Simulation
 from tests.sim.victim import Victim
-from tests.sim.whole_cluster import DATA
+from tests.sim.whole_cluster import DATA, journal_bytes
 
 FLUSHES_S = ((20e-6, 500e-6), (20e-6, 500e-6), (500e-6, 5e-3), (2e-3, 20e-3))
 """Disks differ."""
@@ -45,6 +45,7 @@ class BrokerHost(Victim):
         self.is_ready = False
         """A coordinator counts on it."""
         texts = {"id": str(number), "listen": self.address, "data_dirs": DATA, "min_free_bytes": "0"}
+        texts["journal_bytes"] = journal_bytes(simulation, self.name)
         self._settings = BrokerSettings.of({**texts, **settings})
         self._on_end = on_end
         self._on_down = on_down

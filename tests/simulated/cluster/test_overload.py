@@ -200,10 +200,11 @@ def test_a_hung_disk_does_not_keep_lost_followers_in_the_isr_of_the_brokers_othe
         cluster = WholeCluster(simulation, brokers=3, broker_settings={"data_dirs": "/data,/second"})
         host, second_disk = cluster.brokers[1], SimWorkers(simulation.rng("second"))
         host.disk = SimDisk(simulation.rng("disks"), mounts={Path("/second"): 1 << 40})
-        flusher = f"flush-{host.disk.file_system(Path('/second')).id}"
+        second = host.disk.file_system(Path("/second")).id
+        flushers = (f"flush-{second}", f"journal-{second}")
 
         def start(workers, name):
-            is_second = host.machine and workers is host.machine.workers and name == flusher
+            is_second = host.machine and workers is host.machine.workers and name in flushers
             return SimWorker(second_disk if is_second else workers, name)
 
         monkeypatch.setattr(SimWorkers, "start", start)

@@ -179,9 +179,19 @@ def test_directories_of_one_file_system_have_one_id_and_room(disk: Disk, root: P
     first, second = disk.file_system(root), disk.file_system(root / "a")
     assert first.id == second.id
     assert 0 < first.space().free <= first.space().total
-    first.sync()
     first.close()
     second.close()
+
+
+def test_a_write_in_place_overwrites_and_may_extend_the_file(disk: Disk, root: Path) -> None:
+    disk.write_file(root / "ring", b"abcdef")
+    file = disk.open_in_place(root / "ring")
+    file.write_durably(1, b"XY")
+    file.write_durably(5, b"123")
+    file.close()
+    assert disk.read_file(root / "ring") == b"aXYde123"
+    with pytest.raises(FileNotFoundError):
+        disk.open_in_place(root / "none")
 
 
 def test_what_is_let_go_from_memory_can_be_read_again(disk: Disk, root: Path) -> None:

@@ -55,7 +55,7 @@ def test_a_rename_that_was_not_synced_may_be_undone() -> None:
     for seed in range(50):
         disk = make_disk(seed)
         disk.make_directories(ROOT / "topic")
-        disk.file_system(ROOT).sync()
+        disk.sync_all()
         disk.rename(ROOT / "topic", ROOT / "gone")
         disk.power_cut()
         outcomes.add(tuple(disk.list_directory(ROOT)))
@@ -63,14 +63,22 @@ def test_a_rename_that_was_not_synced_may_be_undone() -> None:
     assert ("gone",) in outcomes
 
 
-def test_syncing_the_file_system_makes_all_of_it_durable_but_not_another_one() -> None:
+def test_an_overwrite_that_was_not_synced_keeps_any_subset_of_its_sectors() -> None:
+    outcomes = set()
+    for seed in range(200):
+        disk = make_disk(seed)
+        disk.write_file(ROOT / "ring", b"o" * 1536)
+        disk.fail("sync")
+        with pytest.raises(OSError):
+            disk.open_in_place(ROOT / "ring").write_durably(0, b"n" * 1536)
+        disk.heal()
+        disk.power_cut()
+        outcomes.add(disk.read_file(ROOT / "ring")[::512])
+    assert len(outcomes) == 8
+
+
+def test_each_file_system_has_an_id_of_its_own() -> None:
     disk = SimDisk(random.Random(3), mounts={Path("/a"): 1000, Path("/b"): 1000})
-    for directory in ("/a", "/b"):
-        disk.open(Path(directory, "log"), create=True).append([b"x" * 100])
-    disk.file_system(Path("/a")).sync()
-    disk.power_cut()
-    assert disk.read_file(Path("/a/log")) == b"x" * 100
-    assert not disk.exists(Path("/b/log")) or len(disk.read_file(Path("/b/log"))) <= 100
     assert disk.file_system(Path("/a")).id != disk.file_system(Path("/b")).id
 
 

@@ -20,6 +20,7 @@ from tests.support.record_batches import encode_batch
 DISK1, DISK2 = Path("/disk1"), Path("/disk2")
 ONE, TWO = DISK1 / "logs", DISK2 / "logs"
 MIB = 1 << 20
+JOURNAL_BYTES = 128 << 10
 TOPIC_ID = b"\x0a" * 16
 
 
@@ -38,10 +39,14 @@ class Host:
         self.machine = self._simulation.machine("broker")
         manager = self.manager(**overrides)
         await self.machine.spawn(manager.start())
+        manager.journals.may_create = True
+        for log_dir in manager.open_directories:
+            await self.machine.spawn(manager.journals.create(log_dir))
         return manager
 
     def manager(self, **overrides: object) -> LogManager:
-        settings = {"id": 1, "data_dirs": "/disk1/logs", "min_free_bytes": 0, **overrides}
+        settings = {"id": 1, "data_dirs": "/disk1/logs", "min_free_bytes": 0}
+        settings |= {"journal_bytes": JOURNAL_BYTES, **overrides}
         return LogManager(
             directories=self._directories,
             disk=self.disk,

@@ -192,8 +192,7 @@ def stop(disk: Disk, log: PartitionLog) -> Checkpoint:
     """A clean stop; the checkpoint for the next start."""
     flush(disk, log)
     log.close()
-    file_system = disk.file_system(PATH)
-    file_system.sync()
+    disk.sync_all()
     return Checkpoint(log.log_start_offset, log.flushed_end_offset, log.high_watermark)
 
 

@@ -56,9 +56,10 @@ class Cluster:
             )
             for number in range(1, coordinators + 1)
         }
+        broker_flags = {"journal-bytes": "1MiB", **(broker_flags or {})}
         self.brokers = {
             number: self._server(
-                "broker", number, "data-dirs", broker_flags or {}, faults=disk_faults or links is not None
+                "broker", number, "data-dirs", broker_flags, faults=disk_faults or links is not None
             )
             for number in range(1, brokers + 1)
         }

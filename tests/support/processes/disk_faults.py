@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from streamkeep_common.seams import Disk, DiskFile, DiskLock, FileSystem, FileSystemSpace
+from streamkeep_common.seams import Disk, DiskFile, DiskLock, FileSystem, FileSystemSpace, InPlaceFile
 
 LOOK_AGAIN_S = 0.01
 FULL, SMALL, HUNG, SLOW = "full", "small", "hung", "slow"
@@ -134,6 +134,19 @@ class FaultyFile:
         self._real.sync()
 
 
+class FaultyInPlaceFile:
+    """A file of it that is overwritten, which takes no room."""
+
+    def __init__(self, real: InPlaceFile, faults: DiskFaults) -> None:
+        self._real = real
+        self._faults = faults
+        self.close = real.close
+
+    def write_durably(self, position: int, data: bytes) -> None:
+        self._faults.wait()
+        self._real.write_durably(position, data)
+
+
 class FaultyFileSystem:
     """The file system that holds the directory."""
 
@@ -148,10 +161,6 @@ class FaultyFileSystem:
 
     def space(self) -> FileSystemSpace:
         return self._faults.space(self._real.space())
-
-    def sync(self) -> None:
-        self._faults.wait()
-        self._real.sync()
 
 
 class FaultyDisk:
@@ -173,6 +182,9 @@ class FaultyDisk:
         if create and not self._real.exists(path):
             self._faults.check_room()
         return FaultyFile(self._real.open(path, create=create), self._faults)
+
+    def open_in_place(self, path: Path) -> InPlaceFile:
+        return FaultyInPlaceFile(self._real.open_in_place(path), self._faults)
 
     def write_file(self, path: Path, data: bytes) -> None:
         self._faults.check_room(len(data))

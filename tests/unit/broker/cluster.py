@@ -68,7 +68,7 @@ class Node:
         }
         return self.machine.server(
             Broker,
-            BrokerSettings.of(overrides | settings),
+            BrokerSettings.of({"journal_bytes": "64KiB"} | overrides | settings),
             self.disk,
             self.cluster.failures.append,
             self.metrics,

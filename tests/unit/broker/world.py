@@ -70,7 +70,10 @@ class OneBroker:
             "min_free_bytes": "0",
         }
         return machine.server(
-            Broker, BrokerSettings.of(overrides | settings), self.disk, self.failures.append
+            Broker,
+            BrokerSettings.of({"journal_bytes": "64KiB"} | overrides | settings),
+            self.disk,
+            self.failures.append,
         )
 
     async def stop_broker(self) -> None:

@@ -26,6 +26,8 @@ CLEAN_NAME = "clean-shutdown"
 BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 
 _TITLE = "streamkeep log directory 1"
+_JOURNAL_TITLE = "streamkeep log directory 2"
+"""The title if the directory has a journal. A version that would not replay it refuses this title."""
 # Entries that a new log directory may already contain: the file system's own, and those left by a first start
 # that was interrupted before it wrote the identity file.
 _HARMLESS = frozenset({"lost+found", LOCK_NAME, f"{IDENTITY_NAME}.tmp"})
@@ -56,6 +58,7 @@ class Identity:
     cluster_id: str
     boot_id: str
     cluster_epoch: int = 0
+    has_journal: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +151,13 @@ def note_opened(disk: Disk, path: Path, identity: Identity) -> Identity:
     return opened
 
 
+def note_journal(disk: Disk, path: Path, identity: Identity, *, exists: bool) -> Identity:
+    """Store whether the directory has a journal, and return the new identity. Raises OSError."""
+    noted = replace(identity, has_journal=exists)
+    _write(disk, path, noted)
+    return noted
+
+
 def mark_clean(disk: Disk, path: Path) -> None:
     """Write the clean-shutdown marker, which lets the next start skip log recovery. Raises OSError."""
     disk.write_file(path / CLEAN_NAME, seal([CLEAN_NAME]))
@@ -184,14 +194,19 @@ def _take_over(disk: Disk, path: Path, lock: DiskLock, broker_id: int, rng: rand
     )
 
 
+def is_marked_clean(disk: Disk, path: Path) -> bool:
+    """Return whether the directory has a valid clean-shutdown marker. Raises OSError."""
+    try:
+        return unseal(disk.read_file(path / CLEAN_NAME)) == [CLEAN_NAME]
+    except (FileNotFoundError, BrokenSealError):
+        return False
+
+
 def _take_clean_marker(disk: Disk, path: Path) -> bool:
     marker = path / CLEAN_NAME
     if not disk.exists(marker):
         return False
-    try:
-        was_clean = unseal(disk.read_file(marker)) == [CLEAN_NAME]
-    except BrokenSealError:
-        was_clean = False
+    was_clean = is_marked_clean(disk, path)
     disk.remove_file(marker)
     disk.sync_directory(path)
     return was_clean
@@ -223,8 +238,8 @@ def read_identity(disk: Disk, path: Path) -> Identity | None:
 
 def _parse(lines: list[str]) -> Identity:
     title, *rest = lines
-    if title != _TITLE:
-        raise BrokenSealError(f"the identity file's first line is not {_TITLE!r}")
+    if title not in (_TITLE, _JOURNAL_TITLE):
+        raise BrokenSealError(f"the identity file's first line is not {_TITLE!r} or {_JOURNAL_TITLE!r}")
     fields = dict(line.split(" ", 1) for line in rest)
     try:
         return Identity(
@@ -233,6 +248,7 @@ def _parse(lines: list[str]) -> Identity:
             cluster_id=fields["cluster_id"],
             boot_id=fields["boot_id"],
             cluster_epoch=int(fields.get("cluster_epoch", "0")),
+            has_journal=title == _JOURNAL_TITLE,
         )
     except KeyError as error:
         raise BrokenSealError(
@@ -242,7 +258,7 @@ def _parse(lines: list[str]) -> Identity:
 
 def _write(disk: Disk, path: Path, identity: Identity) -> None:
     lines = [
-        _TITLE,
+        _JOURNAL_TITLE if identity.has_journal else _TITLE,
         f"directory_id {identity.directory_id.hex()}",
         f"broker_id {identity.broker_id}",
         f"cluster_id {identity.cluster_id}",

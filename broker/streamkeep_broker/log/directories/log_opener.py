@@ -11,9 +11,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from streamkeep_broker.log.directories.directory import LogDirectory
+from streamkeep_broker.log.directories.journal_setup import JournalSetup
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.directories.open_logs import OpenLogs
-from streamkeep_broker.log.directories.startup import ClaimedDirectory, list_logs, recover_logs
+from streamkeep_broker.log.directories.startup import ClaimedDirectory, FoundLog, list_logs, recover_logs
 from streamkeep_broker.log.directories.volume import Removals, Volume
 from streamkeep_common.seams import Clock, Disk, Workers
 from streamkeep_common.settings import TopicSettings
@@ -35,6 +36,7 @@ class LogOpener:
         *,
         volumes: dict[int, Volume],
         logs: OpenLogs,
+        journals: JournalSetup,
         disk: Disk,
         workers: Workers,
         clock: Clock,
@@ -42,9 +44,11 @@ class LogOpener:
         delete_delay_ms: int,
         on_change: Callable[[LogDirectory], None],
         on_flush: Callable[[float], None],
+        spare_descriptors: Callable[[], None],
     ) -> None:
         self._volumes = volumes
         self._logs = logs
+        self._journals = journals
         self._disk = disk
         self._workers = workers
         self._clock = clock
@@ -52,6 +56,7 @@ class LogOpener:
         self._delete_delay_ms = delete_delay_ms
         self._on_change = on_change
         self._on_flush = on_flush
+        self._spare_descriptors = spare_descriptors
 
     def take(self, held: ClaimedDirectory) -> OpenDirectory:
         """Start using a log directory that this broker has locked, without opening its logs yet."""
@@ -64,8 +69,9 @@ class LogOpener:
                 workers=self._workers,
                 stall_ms=self._stall_ms,
                 on_change=self._on_change,
+                on_flush=self._on_flush,
+                spare_descriptors=self._spare_descriptors,
             )
-            volume.flusher.on_flush = self._on_flush
         else:
             held.file_system.close()
         held.directory.id = held.claim.identity.directory_id
@@ -104,14 +110,9 @@ class LogOpener:
     async def open_rest(self, log_dir: OpenDirectory) -> None:
         """Recover and open those logs of the directory that are not open yet.
 
-        A log stays closed if recovering it runs out of space or file descriptors, or if another directory now
-        holds the same partition.
+        A log stays closed if replaying the journal or recovering the log runs out of space or file
+        descriptors, or if another directory now holds the same partition.
         """
-        due = {
-            name: found
-            for name, found in log_dir.unopened.items()
-            if not log_dir.logs_were_opened or self._logs.get(found.name.key) is None
-        }
         recover = partial(
             self._logs.recover,
             UNKNOWN_SETTINGS,
@@ -119,17 +120,26 @@ class LogOpener:
             same_boot=log_dir.claim.same_boot,
         )
         try:
+            unreplayed = await self._journals.replay(log_dir)
+            due = {name: found for name, found in self._due(log_dir).items() if name not in unreplayed}
             recovered = await recover_logs(log_dir.path, due, recover=recover, workers=self._workers)
         except OSError as error:
             log_dir.write_failed(error)
             return
         for name, log in recovered.logs.items():
             self._logs.add(log_dir, log_dir.unopened.pop(name).name, log, UNKNOWN_SETTINGS)
-        for name, refusal in recovered.refused.items():
+        for name, refusal in (unreplayed | recovered.refused).items():
             said = log_dir.write_failed(refusal)
             if not log_dir.logs_were_opened:
                 _logger.error("cannot open %s, will retry: %s", log_dir.path / name, said)
         log_dir.logs_were_opened = True
+
+    def _due(self, log_dir: OpenDirectory) -> dict[str, FoundLog]:
+        return {
+            name: found
+            for name, found in log_dir.unopened.items()
+            if not log_dir.logs_were_opened or self._logs.get(found.name.key) is None
+        }
 
     async def _flush_recovered(self, log_dirs: Sequence[OpenDirectory]) -> None:
         """Flush the recovered logs, because data that a killed process wrote may be only in the page

@@ -13,11 +13,21 @@ from functools import partial
 from pathlib import Path
 
 from streamkeep_broker.log.directories.directory import LogDirectory
-from streamkeep_broker.log.directories.identity import Claim, bind_to_cluster, mark_clean, note_opened
+from streamkeep_broker.log.directories.flusher import wake
+from streamkeep_broker.log.directories.identity import (
+    Claim,
+    Identity,
+    bind_to_cluster,
+    mark_clean,
+    note_journal,
+    note_opened,
+)
 from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MISPLACED_SUFFIX, ORPHANED_SUFFIX
 from streamkeep_broker.log.directories.position_file import write_position
 from streamkeep_broker.log.directories.startup import FoundLog
 from streamkeep_broker.log.directories.volume import Removals, Volume
+from streamkeep_broker.log.journal.format import MAX_ITEM_BYTES
+from streamkeep_broker.log.journal.writer import Journal
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint, write_checkpoints
 from streamkeep_broker.log.retention import FOR_EVER
@@ -63,15 +73,14 @@ class OpenDirectory:
         While this is false, a shutdown must not mark the directory as clean, because that would hide the
         crash.
         """
-        self.spare_descriptors: Callable[[], None] = lambda: None
-        """A function that closes idle cached files, which is called when the broker runs out of descriptors.
-        """
+        self.journal: Journal | None = None
         self.position = MetadataPosition()
         self.orphaned: list[str] = []
         self.checkpoint_due = AutoResetEvent()
         self.has_failed_checkpoint = False
         self.closed_logs = 0
         self._disk = disk
+        self._changing_identity = asyncio.Lock()
         self._checkpointing = asyncio.Lock()
         self._checkpoints_on_disk: dict[str, Checkpoint] | None = None
         self._renamed_before = 0
@@ -88,10 +97,25 @@ class OpenDirectory:
     def path(self) -> Path:
         return self.directory.path
 
+    @property
+    def awaits_replay(self) -> bool:
+        """Whether the directory has a journal that could not be brought into use yet."""
+        return self.identity.has_journal and self.journal is None
+
+    async def _change_identity(self, change: Callable[[Disk, Path, Identity], Identity]) -> None:
+        async with self._changing_identity:  # one change must not undo another
+            self.identity = await self.volume.run_blocking(
+                partial(change, self._disk, self.path, self.identity)
+            )
+
+    async def note_journal(self, *, exists: bool) -> None:
+        """Store in the directory whether it has a journal. Raises OSError."""
+        await self._change_identity(partial(note_journal, exists=exists))
+
     async def bind(self, cluster_id: str, cluster_epoch: int) -> None:
         """Store the cluster id and epoch in the directory. Raises ClusterMismatchError or OSError."""
-        self.identity = await self.volume.run_blocking(
-            partial(bind_to_cluster, self._disk, self.path, self.identity, cluster_id, cluster_epoch)
+        await self._change_identity(
+            partial(bind_to_cluster, cluster_id=cluster_id, cluster_epoch=cluster_epoch)
         )
         self.start_is_known = True
 
@@ -129,9 +153,7 @@ class OpenDirectory:
         if not self.logs_were_opened or self.unopened or self.directory.is_offline:
             return
         try:
-            self.identity = await self.volume.run_blocking(
-                partial(note_opened, self._disk, self.path, self.identity)
-            )
+            await self._change_identity(note_opened)
         except OSError as error:
             self.write_failed(error)
 
@@ -150,7 +172,7 @@ class OpenDirectory:
             self.volume.ran_out_of_space()
             return DiskFullError(self.directory.reason)
         if error.errno in OUT_OF_DESCRIPTORS:  # not a disk failure
-            self.spare_descriptors()
+            self.volume.spare_descriptors()
             return StorageFailedError(f"cannot access {self.path}: {error.strerror}")
         if self.directory.failed("A write to", error):
             self.volume.on_change(self.directory)
@@ -161,8 +183,12 @@ class OpenDirectory:
 
         The flush has low priority if `unhurried` is set or the durability is `os`.
         """
+        if log.lowered is not None:  # it is suspended
+            return
         is_awaited = log.settings.durability == "fsync"
-        if not log.is_suspended and (is_awaited or log.needs_flush):
+        if is_awaited and not unhurried and self.journal and log.unflushed_bytes <= MAX_ITEM_BYTES:
+            self.journal.request(log)
+        elif is_awaited or log.needs_flush:
             self.volume.flusher.request(log, unhurried=unhurried or not is_awaited)
 
     def flush_unhurried(self) -> None:
@@ -172,8 +198,21 @@ class OpenDirectory:
 
     def flush_if_needed(self, log: PartitionLog) -> None:
         """Schedule a low-priority flush of the log if it has unflushed data."""
-        if _is_unflushed(log):
+        # A sync would keep a busy log out of the journal while it runs.
+        is_served = self.journal is not None and self.journal.is_flushing(log) and not log.needs_flush
+        if _is_unflushed(log) and not is_served:
             self.volume.flusher.request(log, unhurried=True)
+
+    def forget(self, log: PartitionLog, then: Callable[[], None]) -> None:
+        """Stop flushing a log, and call `then` once its files may be changed, or the disk has failed."""
+        (self.journal or self.volume.flusher).forget(log, then)
+
+    async def withdraw(self, log: PartitionLog) -> None:
+        """Stop flushing a log, and wait until its files may be changed. Raises StorageFailedError."""
+        released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.forget(log, partial(wake, released))
+        await released
+        self.directory.check_readable()
 
     # --- checkpoints ---
 
@@ -295,14 +334,14 @@ class OpenDirectory:
         log = self.logs.pop(name)
         log.cancel_pending_removals()
         self._leaving[name] = False
-        self.volume.flusher.forget(log, partial(self._rename_deleted, log))
+        self.forget(log, partial(self._rename_deleted, log))
 
     def set_aside(self, name: str, suffix: str = MISPLACED_SUFFIX) -> None:
         """Stop using a log but keep its files. Its directory gets `suffix` once no flush uses it."""
         log = self.logs.pop(name)
         log.cancel_pending_removals()
         self._leaving[name] = False
-        self.volume.flusher.forget(log, partial(self._rename_kept, log, suffix))
+        self.forget(log, partial(self._rename_kept, log, suffix))
 
     def _rename_deleted(self, log: PartitionLog) -> None:
         deleted_path = self._rename(log, DELETED_SUFFIX)
@@ -360,8 +399,12 @@ class OpenDirectory:
 
     async def stop(self) -> None:
         """Flush and close every log, and write the clean-shutdown marker if all of that succeeds."""
+        if self.journal is not None:
+            await self.journal.empty()
         self.flush_unhurried()
         await self.volume.flusher.settle()
+        if self.journal is not None:
+            await self.journal.close()
         if not self._can_be_left_clean():
             return
         await self.checkpoint()
@@ -385,7 +428,6 @@ class OpenDirectory:
         for log in self.logs.values():
             log.close()
             self.closed_logs += 1
-        self.volume.sync()
         mark_clean(self._disk, self.path)
 
 
@@ -395,11 +437,10 @@ def checkpoint_of(log: PartitionLog) -> Checkpoint:
     # corrupt log's recovery point stays at the first corrupt offset, so that the next start finds it again.
     if log.lowered is not None:
         return log.lowered
-    flushed_end = log.flushed_end_offset
     return Checkpoint(
         log_start_offset=log.log_start_offset,
-        recovery_point=min([flushed_end, *(defect.offset for defect in log.defects)]),
-        high_watermark=min(log.high_watermark, flushed_end),
+        recovery_point=min([log.synced_end_offset, *(defect.offset for defect in log.defects)]),
+        high_watermark=min(log.high_watermark, log.flushed_end_offset),
     )
 
 

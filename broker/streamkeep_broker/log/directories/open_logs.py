@@ -51,6 +51,7 @@ class OpenLogs:
         *,
         clean: bool = False,
         same_boot: bool = True,
+        journaled_end: int = 0,
     ) -> RecoveredLog:
         """Recover the log in the directory `path` from its files. Blocking. Raises OSError.
 
@@ -66,6 +67,7 @@ class OpenLogs:
             clean=clean,
             same_boot=same_boot,
             settings=settings,
+            journaled_end=journaled_end,
         )
 
     def add(

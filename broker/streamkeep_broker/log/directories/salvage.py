@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from streamkeep_broker.log.directories.partition_name import parse_directory_name
+from streamkeep_broker.log.journal.view import JournalView
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, read_checkpoints
 from streamkeep_broker.log.recovery.verify import Finding, read_segment
 from streamkeep_broker.log.segment.files import (
@@ -41,6 +42,9 @@ class Salvage:
             raise ValueError(f"{directory} contains no segment files (20 digits followed by {LOG_SUFFIX})")
         if REPLACE_NAME in names or FULL_TRUNCATION_NAME in names:
             raise ValueError(f"the segments in {directory} were being replaced; use another replica")
+        self._journals = JournalView(disk)
+        if problem := self._journals.problem(directory):
+            raise ValueError(f"{problem}; use another replica, or a copy of this log's segments elsewhere")
         self.end_offset = self._segments[0][0]
         self.start_offset = max(self.end_offset, _deleted_before(disk, directory, names))
         """Records below this offset were deleted, although the first batches may still contain some."""
@@ -77,7 +81,7 @@ class Salvage:
         for base_offset, path in self._segments:
             if base_offset != expected:
                 raise ValueError(f"the segment before {path} ends at offset {expected - 1}")
-            for item in read_segment(self._disk, path):
+            for item in read_segment(self._disk, path, self._journals):
                 if isinstance(item, Finding):
                     raise ValueError(f"{item}; use another replica, or `streamctl log dump`")
                 expected = item.batch.base_offset + item.batch.last_offset_delta + 1

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from streamkeep_broker.log.directories.directory import LogDirectory
 from streamkeep_broker.log.directories.identity import (
@@ -28,6 +28,7 @@ from streamkeep_broker.log.directories.partition_name import (
     parse_directory_name,
 )
 from streamkeep_broker.log.directories.position_file import POSITION_NAME, read_position
+from streamkeep_broker.log.journal.format import BROKEN_JOURNAL_NAME, JOURNAL_NAME
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, FILE_NAME, Checkpoint, read_checkpoints
 from streamkeep_broker.log.recovery.recovery import RecoveredLog
 from streamkeep_broker.log.sealed_text import BrokenSealError
@@ -43,7 +44,9 @@ RECOVERY_WORKERS_PER_DIRECTORY = 2
 Several help, because scanning is mostly checksums in C and disk waits.
 """
 
-_OTHER_NAMES = frozenset({IDENTITY_NAME, LOCK_NAME, CLEAN_NAME, FILE_NAME, POSITION_NAME, "lost+found"})
+_OTHER_NAMES = frozenset(
+    {IDENTITY_NAME, LOCK_NAME, CLEAN_NAME, FILE_NAME, POSITION_NAME, JOURNAL_NAME, "lost+found"}
+)
 
 _logger = logging.getLogger(__name__)
 
@@ -56,8 +59,10 @@ class ClaimedDirectory(NamedTuple):
     file_system: FileSystem
 
 
-Recover = Callable[[Path, Checkpoint], RecoveredLog]
-"""A blocking function that recovers a log, given its partition directory and its checkpoint."""
+class Recover(Protocol):
+    """A blocking function that recovers a log, given its partition directory and what is known of it."""
+
+    def __call__(self, path: Path, checkpoint: Checkpoint, *, journaled_end: int) -> RecoveredLog: ...
 
 
 async def claim_directories(
@@ -117,6 +122,8 @@ class FoundLog(NamedTuple):
 
     name: PartitionName
     checkpoint: Checkpoint
+    journaled_end: int = 0
+    """The offset up to which the log was durable according to the journal."""
 
 
 class Found(NamedTuple):
@@ -160,6 +167,8 @@ def list_logs(disk: Disk, path: Path) -> Found:
                 path / name,
                 why,
             )
+        elif name == BROKEN_JOURNAL_NAME:
+            _logger.warning("%s is a damaged journal that is no longer used; remove it", path / name)
         elif (parsed := parse_directory_name(name)) is not None:
             found.logs[name] = FoundLog(parsed, found.checkpoints.get(name, BEGINNING))
         elif name not in _OTHER_NAMES and not name.endswith(".tmp"):
@@ -190,8 +199,9 @@ async def recover_logs(
         for name in share:
             if given_up:
                 break
+            _, checkpoint, journaled_end = logs[name]
             try:
-                done.logs[name] = recover(path / name, logs[name].checkpoint)
+                done.logs[name] = recover(path / name, checkpoint, journaled_end=journaled_end)
             except OSError as error:
                 if error.errno not in (*OUT_OF_SPACE, *OUT_OF_DESCRIPTORS):
                     raise

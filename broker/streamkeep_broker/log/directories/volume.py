@@ -1,23 +1,25 @@
 """A file system that holds log directories, with its flusher and worker threads.
 
-One thread only flushes, one reads data that is not in the page cache, and one does all other blocking work:
-checkpoints, removals and free space checks. A volume knows its directories but not their logs.
+Several threads only sync files, one writes the journals, one reads data that is not in the page cache, and
+one does all other blocking work: checkpoints, removals and free space checks. A volume knows its directories
+but not their logs.
 """
 
 from __future__ import annotations
 
-import errno
 import logging
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, TypeVar
 
 from streamkeep_broker.log.directories.directory import LogDirectory
+from streamkeep_broker.log.directories.flush_timer import FlushTimer
 from streamkeep_broker.log.directories.flusher import Flusher
 from streamkeep_common.seams import Clock, Disk, FileSystem, Workers
 
 T = TypeVar("T")
 
+FLUSH_THREADS = 8
 
 _logger = logging.getLogger(__name__)
 
@@ -25,7 +27,8 @@ _logger = logging.getLogger(__name__)
 class Volume:
     """A file system that holds log directories, with the threads that flush and read them.
 
-    `on_change` is called with each directory whose state changes, for example to full or offline.
+    `on_change` is called with each directory whose state changes, for example to full or offline. `on_flush`
+    is called with the duration of each flush, in seconds. `spare_descriptors` closes idle files.
     """
 
     def __init__(
@@ -36,17 +39,32 @@ class Volume:
         workers: Workers,
         stall_ms: int,
         on_change: Callable[[LogDirectory], None],
+        on_flush: Callable[[float], None],
+        spare_descriptors: Callable[[], None],
     ) -> None:
         self.directories: list[LogDirectory] = []
         self._file_system = file_system
         self._stall_ms = stall_ms
         self.on_change = on_change
-        self._flush_worker = workers.start(f"flush-{file_system.id}")
+        self._on_flush = on_flush
+        self.spare_descriptors = spare_descriptors
+        self._timers: list[FlushTimer] = []
+        self._late_flushes = 0
+        self._flush_workers = [workers.start(f"flush-{file_system.id}") for _ in range(FLUSH_THREADS)]
+        self.journal_worker = workers.start(f"journal-{file_system.id}")
         self._blocking_worker = workers.start(f"disk-{file_system.id}")
         self.reader = workers.start(f"read-{file_system.id}")
-        self.flusher = Flusher(
-            file_system, disk=disk, worker=self._flush_worker, observer=self, stall_ms=stall_ms
-        )
+        self.flusher = Flusher(disk=disk, workers=self._flush_workers, timer=self.new_timer(), observer=self)
+
+    def new_timer(self) -> FlushTimer:
+        """Return the timer for another series of flushes on this file system."""
+        self._timers.append(FlushTimer(self, stall_ms=self._stall_ms))
+        return self._timers[-1]
+
+    @property
+    def flush_delay_s(self) -> float:
+        """An estimate of how long a flush currently takes, in seconds."""
+        return max(timer.delay_s for timer in self._timers)
 
     @property
     def is_full(self) -> bool:
@@ -65,14 +83,6 @@ class Volume:
             return
         self._apply(lambda directory: directory.measured(space))
 
-    def sync(self) -> None:
-        """Sync the whole file system, where supported, after logs were closed. Blocking. Raises OSError."""
-        try:
-            self._file_system.sync()
-        except OSError as error:
-            if error.errno != errno.ENOSYS:
-                raise
-
     def fail(self, what: str, error: OSError) -> None:
         """Take all log directories on this file system offline. `what` names the operation that failed."""
         self._apply(lambda directory: directory.failed(what, error))
@@ -83,24 +93,29 @@ class Volume:
 
     async def close(self) -> None:
         """Stop the threads once they have finished their queued work."""
-        for worker in (self._flush_worker, self.reader, self._blocking_worker):
+        for worker in (*self._flush_workers, self.journal_worker, self.reader, self._blocking_worker):
             await worker.close()
         self._file_system.close()
 
-    def flush_is_late(self, flusher: Flusher) -> None:
-        assert flusher is self.flusher
+    def flush_is_late(self) -> None:
+        self._late_flushes += 1
         self._apply(lambda directory: directory.stalled(self._stall_ms))
 
-    def flush_answered(self, flusher: Flusher) -> None:
-        assert flusher is self.flusher
-        self._apply(LogDirectory.answered)
+    def flush_answered(self) -> None:
+        self._late_flushes -= 1
+        if not self._late_flushes:
+            self._apply(LogDirectory.answered)
 
-    def flush_lacks_room(self, flusher: Flusher) -> None:
-        assert flusher is self.flusher
+    def flush_took(self, seconds: float) -> None:
+        self._on_flush(seconds)
+
+    def flush_lacks_descriptors(self) -> None:
+        self.spare_descriptors()
+
+    def flush_lacks_room(self) -> None:
         self.ran_out_of_space()
 
-    def flush_failed(self, flusher: Flusher, error: OSError) -> None:
-        assert flusher is self.flusher
+    def flush_failed(self, error: OSError) -> None:
         self.fail("A flush of", error)
 
     def _apply(self, event: Callable[[LogDirectory], bool]) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from streamkeep_broker.log.producers.producer_snapshot import BrokenSnapshotError, decode_snapshot
 from streamkeep_broker.log.segment.files import (
+    INCOMPLETE_NAME,
     LOG_SUFFIX,
     SEGMENT_SUFFIXES,
     SNAPSHOT_SUFFIX,
@@ -41,6 +42,11 @@ class RecoveredFiles:
         """The base offsets of the remaining segments, in ascending order."""
         self.names_changed = False
         """Whether a file was removed or renamed, so that the directory must be synced."""
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether a marker says that the journal could not restore the end of the log."""
+        return INCOMPLETE_NAME in self._names
 
     def promised_starts(self) -> list[int]:
         """Return the log start offsets that are recorded in the names of empty `.start` files.

@@ -21,7 +21,7 @@ from streamkeep_broker.log.recovery.checkpoints import Checkpoint
 from streamkeep_broker.log.recovery.log_scan import Findings, LogScan
 from streamkeep_broker.log.recovery.recovered_files import RecoveredFiles
 from streamkeep_broker.log.recovery.recovered_states import RecoveredStates
-from streamkeep_broker.log.segment.files import UNREADABLE, Files
+from streamkeep_broker.log.segment.files import INCOMPLETE_NAME, UNREADABLE, Files
 from streamkeep_broker.log.segment.frame_walk import BadFrameError
 from streamkeep_broker.log.segment.segment import Defect, Segment
 from streamkeep_broker.log.segment.segment_files import has_index, load_index
@@ -67,18 +67,21 @@ def recover_log(
     clean: bool,
     same_boot: bool,
     settings: TopicSettings,
+    journaled_end: int = 0,
 ) -> RecoveredLog:
     """Open the log in the directory `path`. An empty directory is a new log. Blocking. Raises OSError.
 
     `clean` means that the last shutdown was clean, so the saved state is loaded instead of scanning.
-    `same_boot` means that the machine has not rebooted since the log was last opened.
+    `same_boot` means that the machine has not rebooted since the log was last opened. `journaled_end` is
+    the end of the records that the directory's journal held, which must have been replayed.
     """
     finish_full_truncation(disk, path)
     finish_replacement(disk, path)
     opened = _Opened(files)
     kept: list[DiskFile] = []
     try:
-        recovery = _Recovery(disk, opened, path, checkpoint, settings, same_boot=same_boot)
+        floor = max(checkpoint.durable_floor, journaled_end)
+        recovery = _Recovery(disk, opened, path, checkpoint, settings, floor=floor, same_boot=same_boot)
         if recovery.is_of_new_log:
             recovery.truncate_fully(checkpoint.log_start_offset)
         elif not (clean and recovery.load()):
@@ -119,6 +122,7 @@ class _Recovery:
         checkpoint: Checkpoint,
         settings: TopicSettings,
         *,
+        floor: int,
         same_boot: bool,
     ) -> None:
         self._disk = disk
@@ -127,7 +131,7 @@ class _Recovery:
         self._checkpoint = checkpoint
         self._same_boot = same_boot
         self._interval_bytes = settings.index_interval_bytes
-        self._floor = checkpoint.durable_floor
+        self._floor = floor
         self._findings = Findings()
         self._files = RecoveredFiles(disk, files, path)
         self._states = RecoveredStates(disk, path, self._findings.notes)
@@ -249,7 +253,8 @@ class _Recovery:
         """
         known = max([self._checkpoint.log_start_offset, *self._files.promised_starts()])
         first = self._segments[0]
-        if first.base_offset <= known or self._floor <= known:
+        # The journal's floor does not count: after a full truncation, only the files know the new start.
+        if first.base_offset <= known or self._checkpoint.durable_floor <= known:
             return max(self._checkpoint.log_start_offset, first.base_offset)
         reason = "the segments before this one are missing"
         self._findings.add_defect(Defect(first.path, 0, 0, known, reason))
@@ -275,6 +280,11 @@ class _Recovery:
             reason = f"the log ends here, but it was flushed up to offset {self._floor}"
         elif self._files.is_sealed(last.base_offset):
             reason = "the segment after this one is missing"
+        elif self._files.is_incomplete:
+            reason = (
+                "acknowledged records may be missing here, because the journal could not restore them; if no "
+                f"other replica has them, stop the broker and remove {self._path / INCOMPLETE_NAME} to go on"
+            )
         else:
             return
         self._findings.add_defect(Defect(last.path, last.size, last.size, last.next_offset, reason), last)

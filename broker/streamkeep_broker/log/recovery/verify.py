@@ -1,7 +1,7 @@
 """Reads log files directly and reports their problems, for `streamctl log verify` and `dump`.
 
 It changes nothing and needs no broker. If a broker is writing at the same time, the last segment may appear
-to have a torn tail.
+to have a torn tail. Records that are only in the log directory's journal are read from there.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from streamkeep_broker.log.journal.view import JournalView, ReplayedSegment
 from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
 from streamkeep_broker.log.producers.producer_snapshot import BrokenSnapshotError, decode_snapshot
 from streamkeep_broker.log.segment.files import (
@@ -49,7 +50,9 @@ class StoredBatch(NamedTuple):
     batch: RecordBatch
 
 
-def read_segment(disk: Disk, path: Path) -> Iterator[StoredBatch | Finding]:
+def read_segment(
+    disk: Disk, path: Path, journals: JournalView | None = None
+) -> Iterator[StoredBatch | Finding]:
     """Yield the batches of a segment file in order, with a Finding for each damaged part.
 
     Blocking. Raises OSError, or ValueError if the file is not named like a segment.
@@ -57,9 +60,11 @@ def read_segment(disk: Disk, path: Path) -> Iterator[StoredBatch | Finding]:
     base_offset = offset_of(path.name, LOG_SUFFIX)
     if base_offset is None:
         raise ValueError(f"{path} is not a segment: its name is not 20 digits and {LOG_SUFFIX}")
+    runs = (journals or JournalView(disk)).runs(path.parent, base_offset)
     file = disk.open(path)
     try:
-        scan = SegmentScan(file, size=file.size(), base_offset=base_offset)
+        replayed = ReplayedSegment(file, runs)
+        scan = SegmentScan(replayed, size=replayed.size, base_offset=base_offset)
         for item in scan.items():
             if isinstance(item, Damage):
                 yield Finding(path, item.position, item.offset, item.reason)
@@ -69,30 +74,33 @@ def read_segment(disk: Disk, path: Path) -> Iterator[StoredBatch | Finding]:
         file.close()
 
 
-def verify_path(disk: Disk, path: Path) -> Iterator[Finding]:
+def verify_path(disk: Disk, path: Path, journals: JournalView | None = None) -> Iterator[Finding]:
     """Yield the problems in a segment, a partition directory or any directory above it.
 
     Blocking. Raises OSError, or ValueError for a file that is not a segment.
     """
+    journals = journals or JournalView(disk)
     try:
         names = disk.list_directory(path)
     except NotADirectoryError:
-        for item in read_segment(disk, path):
+        for item in read_segment(disk, path, journals):
             if isinstance(item, Finding):
                 yield item
         return
     if any(offset_of(name, LOG_SUFFIX) is not None for name in names):
-        yield from _verify_partition(disk, path, names)
+        yield from _verify_partition(disk, path, names, journals)
         return
     for name in names:
         try:
             disk.list_directory(path / name)
         except NotADirectoryError:
             continue
-        yield from verify_path(disk, path / name)
+        yield from verify_path(disk, path / name, journals)
 
 
-def _verify_partition(disk: Disk, directory: Path, names: list[str]) -> Iterator[Finding]:
+def _verify_partition(
+    disk: Disk, directory: Path, names: list[str], journals: JournalView
+) -> Iterator[Finding]:
     expected: int | None = None
     epochs = LeaderEpochs()
     last = max(name for name in names if offset_of(name, LOG_SUFFIX) is not None)
@@ -103,13 +111,15 @@ def _verify_partition(disk: Disk, directory: Path, names: list[str]) -> Iterator
             problem = f"the previous segment ends at offset {expected - 1}"
             yield Finding(directory / name, 0, expected, problem)
         expected = base_offset
-        for item in read_segment(disk, directory / name):
+        for item in read_segment(disk, directory / name, journals):
             if isinstance(item, Finding):
                 yield item
             else:
                 expected = item.batch.base_offset + item.batch.last_offset_delta + 1
                 if name != last:  # the epoch file may lag the active segment until the next flush
                     epochs.note_record(item.batch.leader_epoch, item.batch.base_offset)
+    if problem := journals.problem(directory):
+        yield Finding(directory / last, disk.file_size(directory / last), expected, problem)
     for name in names:
         problem = _problem_beside(disk, directory, name, epochs)
         if problem:

@@ -1,9 +1,8 @@
 """Serves any number of log files with a bounded number of file descriptors.
 
 A `CachedFile` is a `DiskFile` that opens on first use, may be closed whenever it is idle, and reopens on the
-next use. Files with unsynced writes are closed last, because the kernel reports a write-back error only to
-descriptors that were open when it happened. If such a file has to be closed, it is marked `lost_unsynced`.
-Its next flush then syncs the whole file system, which does report those errors.
+next use. Files with unsynced writes are closed last: a descriptor that was open during a failed write-back is
+certain to be told of it, and a later one only while the kernel still has the file's inode in memory.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ class FileCache:
     """Opens files on one disk, keeping at most `capacity` descriptors besides those currently in use.
 
     Files may be used on any thread, so a lock guards the bookkeeping. The lock is never held during I/O other
-    than open and close.
+    than opening, closing and appending to the page cache.
     """
 
     def __init__(self, disk: Disk, *, capacity: int) -> None:
@@ -51,6 +50,14 @@ class FileCache:
         with self._lock:
             self._close_unused(len(self._open_files), unsynced=False)
 
+    def spare(self) -> None:
+        """Free the idle descriptors or, if there are none, one that has unsynced writes."""
+        with self._lock:
+            before = len(self._open_files)
+            self._close_unused(before, unsynced=False)
+            if len(self._open_files) == before:
+                self._close_unused(1, unsynced=True)
+
     def acquire(self, file: CachedFile) -> DiskFile:
         """Return the underlying open file, which stays open until `release` is called.
 
@@ -71,6 +78,21 @@ class FileCache:
                 self._open_files.move_to_end(file)
             return opened
 
+    def append(self, file: CachedFile, buffers: Sequence[bytes]) -> None:
+        """Append to the file. If it is open, this takes the lock once instead of twice."""
+        with self._lock:
+            if (opened := file.opened) is not None:
+                self._open_files.move_to_end(file)
+                file.version += 1
+                opened.append(buffers)
+                return
+        opened = self.acquire(file)
+        file.version += 1
+        try:
+            opened.append(buffers)
+        finally:
+            self.release(file)
+
     def release(self, file: CachedFile) -> None:
         """Undo one `acquire`, so that the file's descriptor may be closed when it is idle."""
         with self._lock:
@@ -84,8 +106,6 @@ class FileCache:
         """Record that the file's first `version` writes have been synced to disk."""
         with self._lock:
             file.synced_version = max(file.synced_version, version)
-            if file.synced_version == file.version:
-                file.lost_unsynced = False
 
     def close(self, file: CachedFile) -> None:
         """Close the file permanently. Its descriptor is closed once it is idle, even with unsynced writes."""
@@ -118,7 +138,6 @@ class FileCache:
         unused = (each for each in self._open_files if not each.users)
         matching = (each for each in unused if (each.synced_version != each.version) == unsynced)
         for file in list(islice(matching, count)):
-            file.lost_unsynced |= unsynced
             self._close_descriptor(file)
 
     def _close_descriptor(self, file: CachedFile) -> None:
@@ -136,7 +155,6 @@ class CachedFile:
         "_path",
         "closed",
         "create",
-        "lost_unsynced",
         "opened",
         "synced_version",
         "users",
@@ -151,10 +169,8 @@ class CachedFile:
         self.users = 0
         self.closed = False
         self.version = 0
-        """The number of writes so far. Read it before a sync, and pass that value to `mark_synced`."""
+        """The number of writes so far."""
         self.synced_version = 0
-        self.lost_unsynced = False
-        """Whether the descriptor was closed while the file had unsynced writes."""
 
     @property
     def path(self) -> Path:
@@ -182,12 +198,7 @@ class CachedFile:
             self._cache.release(self)
 
     def append(self, buffers: Sequence[bytes]) -> None:
-        file = self._cache.acquire(self)
-        self.version += 1
-        try:
-            file.append(buffers)
-        finally:
-            self._cache.release(self)
+        self._cache.append(self, buffers)
 
     def truncate(self, size: int) -> None:
         file = self._cache.acquire(self)
@@ -221,10 +232,6 @@ class CachedFile:
             self._path = path
         finally:
             self._cache.release(self)
-
-    def mark_synced(self, version: int) -> None:
-        """Record that a file system sync has made this file durable up to the write numbered `version`."""
-        self._cache.mark_synced(self, version)
 
     def close(self) -> None:
         self._cache.close(self)

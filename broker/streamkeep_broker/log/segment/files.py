@@ -14,6 +14,7 @@ replace-segments                  the intent to install that output (see `compac
 begin-anew                        the intent to discard the whole log (see `full_truncation`)
 mirror                            the latest truncation that a mirror's log has applied (see `cut_epoch`)
 lost                              a marker: this log replaces one whose files were lost
+incomplete                        a marker: the journal could not restore the end of this log
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ COPIED_COMPACTION_NAME = "compaction-copied"
 REPLACE_NAME = "replace-segments"
 FULL_TRUNCATION_NAME = "begin-anew"
 LOST_NAME = "lost"
+INCOMPLETE_NAME = "incomplete"
 CUT_EPOCH_NAME = "mirror"
 
 OFFSET_DIGITS = 20

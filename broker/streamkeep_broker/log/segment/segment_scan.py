@@ -6,9 +6,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from streamkeep_broker.log.segment.files import UNREADABLE
-from streamkeep_broker.log.segment.frame_walk import SCAN_CHUNK_BYTES, BadFrameError, Frame, FrameWalk
+from streamkeep_broker.log.segment.frame_walk import (
+    SCAN_CHUNK_BYTES,
+    BadFrameError,
+    Frame,
+    FrameWalk,
+    Readable,
+)
 from streamkeep_common.limits import KIB
-from streamkeep_common.seams import DiskFile
 from streamkeep_proto.v1.records_pb2 import RecordBatch
 
 PIECE_BYTES = 64 * KIB
@@ -48,7 +53,7 @@ class SegmentScan:
     epoch is not lower than the previous one.
     """
 
-    def __init__(self, file: DiskFile, *, size: int, base_offset: int) -> None:
+    def __init__(self, file: Readable, *, size: int, base_offset: int) -> None:
         self._file = PartlyReadableFile(file)
         self._walk = FrameWalk(self._file, end=size, chunk_bytes=SCAN_CHUNK_BYTES)
         self._size = size
@@ -122,7 +127,7 @@ class PartlyReadableFile:
     other than a few bad sectors.
     """
 
-    def __init__(self, file: DiskFile) -> None:
+    def __init__(self, file: Readable) -> None:
         self._file = file
         self._holes: list[int] = []
 

@@ -329,7 +329,18 @@ class Segments:
         """
         return bool(self._unsealed or self.unsynced)
 
-    def begin_commit(self, flushed_end_offset: int, *, is_read: bool) -> FlushTarget:
+    @property
+    def has_only_records(self) -> bool:
+        """Whether all that is not durable yet, even in a running flush, are records of the active segment."""
+        is_committing = self._begun_commits != self._ended_commits
+        return not (self._unsealed or self.unsynced or self.names_unsynced or is_committing)
+
+    def journaled_target(self, synced_end_offset: int, end_offset: int, *, is_read: bool) -> FlushTarget:
+        """Return the segments to sync for the records between these offsets. This starts no flush."""
+        unread = () if is_read else take_unread(self.active)
+        return FlushTarget(self._dirty_files(synced_end_offset, end_offset), (), end_offset, unread)
+
+    def begin_commit(self, synced_end_offset: int, *, is_read: bool) -> FlushTarget:
         """Start a flush, and return the files to sync and the offset up to which the log will then be
         durable.
 
@@ -337,10 +348,7 @@ class Segments:
         evict from the page cache.
         """
         active, unread = self.active, () if is_read else take_unread(self.active)
-        has_only_records = not (
-            self._unsealed or self.unsynced or self._committing_files or self.names_unsynced
-        )
-        if has_only_records and active.base_offset <= flushed_end_offset < active.next_offset:
+        if self.has_only_records and active.base_offset <= synced_end_offset < active.next_offset:
             return FlushTarget((active.file,), (), active.next_offset, unread)
         # If the previous flush finished a rolled segment, first record on disk that the segment is complete.
         if self._sealable is not None and self._sealable in self._unsealed:
@@ -355,7 +363,7 @@ class Segments:
         self.unsynced = []
         directories = (self._directory,) if self.names_unsynced else ()
         self.names_unsynced = False
-        dirty = self._dirty_files(flushed_end_offset, end_offset)
+        dirty = self._dirty_files(synced_end_offset, end_offset)
         return FlushTarget((*dirty, *self._committing_files), directories, end_offset, unread)
 
     def end_commit(self) -> None:
@@ -366,10 +374,10 @@ class Segments:
         while self._committing_files:
             self._committing_files.pop().close()
 
-    def _dirty_files(self, flushed_end_offset: int, end_offset: int) -> list[DiskFile]:
+    def _dirty_files(self, synced_end_offset: int, end_offset: int) -> list[DiskFile]:
         dirty = []
         for segment in reversed(self.all):
-            if segment.next_offset <= flushed_end_offset:
+            if segment.next_offset <= synced_end_offset:
                 break
             if segment.base_offset < end_offset:
                 dirty.append(segment.file)

@@ -65,6 +65,9 @@ class MemoryDisk:
                 self._directory(path.parent).names[path.name] = _File(b"", self.now_ms())
             return MemoryFile(self, path, self._file(path))
 
+    def open_in_place(self, path: Path) -> MemoryFile:
+        return self.open(path)
+
     def read_file(self, path: Path) -> bytes:
         with self.access:
             return bytes(self._file(path).content)
@@ -195,6 +198,11 @@ class MemoryFile:
                 content += buffer
             self._file.modified_ms = self._disk.now_ms()
 
+    def write_durably(self, position: int, data: bytes) -> None:
+        with self._disk.access:
+            self._content()[position : position + len(data)] = data
+            self._file.modified_ms = self._disk.now_ms()
+
     def truncate(self, size: int) -> None:
         with self._disk.access:
             content = self._content()
@@ -225,9 +233,6 @@ class MemoryFileSystem:
 
     def space(self) -> FileSystemSpace:
         return FileSystemSpace(total=_CAPACITY_BYTES, free=_CAPACITY_BYTES)
-
-    def sync(self) -> None:
-        """Do nothing, because no data can be lost."""
 
     def close(self) -> None:
         """Do nothing, because no resource is held."""

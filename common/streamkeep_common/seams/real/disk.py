@@ -1,21 +1,20 @@
-"""Implements the disk interface on a POSIX machine (Linux 5.8 or newer for `FileSystem.sync`).
+"""Implements the disk interface on a POSIX machine.
 
 It only makes system calls, without caching or retries. Every OSError reaches the caller.
 """
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from streamkeep_common.platforms import (
-    IS_LINUX,
+    DURABLE_WRITES,
     flush_data,
     flush_directory,
     flush_file,
@@ -26,23 +25,6 @@ from streamkeep_common.seams.disk import FileSystemSpace
 
 _MAX_BUFFERS = max(16, os.sysconf("SC_IOV_MAX") if hasattr(os, "sysconf") else 0)  # POSIX guarantees 16
 _FILE_MODE = 0o644
-# Before this kernel, syncfs did not report write-back errors, so it is treated as unavailable.
-_SYNCFS_REPORTS_SINCE = (5, 8)
-
-_SYNCFS_REPORTS_ON = {
-    0xEF53: "ext2, ext3, ext4",
-    0x58465342: "xfs",
-    0x9123683E: "btrfs",
-    0xF2F52010: "f2fs",
-    0x01021994: "tmpfs",
-}
-"""The file systems on which syncfs reports write errors, keyed by their statfs(2) magic number.
-
-A stacked file system, such as overlayfs, FUSE or 9p, reports success once it has passed the data on, and
-never learns that the underlying write failed.
-"""
-
-_STATFS_BYTES = 512  # more than Linux's struct statfs has on any machine
 _NOT_SUPPORTED = (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
 
 
@@ -55,6 +37,9 @@ class RealDisk:
     def open(self, path: Path, *, create: bool = False) -> RealFile:
         flags = os.O_RDWR | os.O_APPEND | (os.O_CREAT if create else 0)
         return RealFile(path, os.open(path, flags, _FILE_MODE))
+
+    def open_in_place(self, path: Path) -> RealInPlaceFile:
+        return RealInPlaceFile(path, os.open(path, os.O_WRONLY | DURABLE_WRITES))
 
     def read_file(self, path: Path) -> bytes:
         return path.read_bytes()
@@ -211,6 +196,32 @@ class RealFile:
             os.close(descriptor)
 
 
+class RealInPlaceFile:
+    """A file opened for overwriting."""
+
+    __slots__ = ("_descriptor", "_path")
+
+    def __init__(self, path: Path, descriptor: int) -> None:
+        self._path = path
+        self._descriptor = descriptor
+
+    def write_durably(self, position: int, data: bytes) -> None:
+        try:
+            written = os.pwrite(self._descriptor, data, position)
+            while written < len(data):
+                written += os.pwrite(self._descriptor, memoryview(data)[written:], position + written)
+            if not DURABLE_WRITES:
+                flush_data(self._descriptor)
+        except OSError as error:
+            error.filename = str(self._path)
+            raise
+
+    def close(self) -> None:
+        if self._descriptor >= 0:
+            descriptor, self._descriptor = self._descriptor, -1
+            os.close(descriptor)
+
+
 class RealLock:
     """An exclusive file lock (flock). The kernel releases it when the process exits."""
 
@@ -226,18 +237,13 @@ class RealLock:
 
 
 class RealFileSystem:
-    """A mounted file system.
+    """A mounted file system, held by a descriptor of one of its directories."""
 
-    It keeps a file descriptor open, because `syncfs` reports only the write errors that occurred since its
-    descriptor was opened.
-    """
-
-    __slots__ = ("_descriptor", "_id", "_syncfs")
+    __slots__ = ("_descriptor", "_id")
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._id = os.fstat(descriptor).st_dev
-        self._syncfs = _find_syncfs() if _file_system_type(descriptor) in _SYNCFS_REPORTS_ON else None
 
     @property
     def id(self) -> int:
@@ -246,13 +252,6 @@ class RealFileSystem:
     def space(self) -> FileSystemSpace:
         found = os.fstatvfs(self._descriptor)
         return FileSystemSpace(total=found.f_blocks * found.f_frsize, free=found.f_bavail * found.f_frsize)
-
-    def sync(self) -> None:
-        if self._syncfs is None:
-            raise OSError(errno.ENOSYS, "this system or file system has no syncfs that reports errors")
-        if self._syncfs(self._descriptor) != 0:
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number))
 
     def close(self) -> None:
         if self._descriptor >= 0:
@@ -269,31 +268,3 @@ def _write_whole(path: Path, data: bytes) -> None:
         flush_file(descriptor)
     finally:
         os.close(descriptor)
-
-
-def _find_syncfs() -> Callable[[int], int] | None:
-    """Return the C library's `syncfs` function, or None if this system has no reliable one.
-
-    Calling it releases the GIL.
-    """
-    release = os.uname().release.split("-")[0].split(".")
-    numbers = tuple(int(part) for part in release[:2] if part.isdigit())
-    if os.uname().sysname != "Linux" or numbers < _SYNCFS_REPORTS_SINCE:
-        return None
-    function = getattr(ctypes.CDLL(None, use_errno=True), "syncfs", None)
-    if function is None:
-        return None
-    function.argtypes = [ctypes.c_int]
-    function.restype = ctypes.c_int
-    return function  # type: ignore[no-any-return]
-
-
-def _file_system_type(descriptor: int) -> int:
-    """Return the file system's magic number, or 0 if it cannot be determined."""
-    if not IS_LINUX:  # Other systems have no such numbers, and a larger struct.
-        return 0
-    function = getattr(ctypes.CDLL(None, use_errno=True), "fstatfs", None)
-    found = ctypes.create_string_buffer(_STATFS_BYTES)
-    if function is None or function(ctypes.c_int(descriptor), found) != 0:
-        return 0
-    return int(ctypes.c_long.from_buffer(found).value) & 0xFFFF_FFFF

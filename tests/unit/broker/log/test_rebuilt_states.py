@@ -120,7 +120,7 @@ async def test_a_snapshot_that_a_power_cut_took_is_written_again_before_its_segm
         append(log, make_batch([bytes(500)], producer_id=1, base_sequence=count))
         count += 1
     base_offset = log.segments[1].base_offset
-    disk.file_system(PATH).sync()
+    disk.sync_all()
     disk.remove_file(PATH / f"{base_offset:020d}.snapshot")
     disk.kill()
     log = open_log(disk, checkpoint=Checkpoint(0, 0, 0))

@@ -9,6 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 
+from streamkeep_broker.log.directories.flush_timer import FlushTimer
 from streamkeep_broker.log.directories.flusher import Flusher
 from streamkeep_broker.log.segment.file_cache import CachedFile, FileCache
 from streamkeep_broker.log.segment.page_cache import Unread
@@ -59,24 +60,30 @@ class Observer:
         self.heard: list[str] = []
         self.spoken = asyncio.Event()
 
-    def flush_is_late(self, flusher: Flusher) -> None:
+    def flush_is_late(self) -> None:
         self.heard.append("late")
         self.spoken.set()
 
-    def flush_answered(self, flusher: Flusher) -> None:
+    def flush_answered(self) -> None:
         self.heard.append("answered")
 
-    def flush_lacks_room(self, flusher: Flusher) -> None:
+    def flush_took(self, seconds: float) -> None:
+        assert seconds >= 0
+
+    def flush_lacks_descriptors(self) -> None:
+        self.heard.append("no descriptor")
+
+    def flush_lacks_room(self) -> None:
         self.heard.append("full")
 
-    def flush_failed(self, flusher: Flusher, error: OSError) -> None:
+    def flush_failed(self, error: OSError) -> None:
         self.heard.append(f"failed: {error.strerror}")
 
 
 class Bench:
     """A flusher on a simulated disk, with its worker in the test's hand."""
 
-    def __init__(self, *, stall_ms: int = 60_000) -> None:
+    def __init__(self, *, stall_ms: int = 60_000, threads: int = 1) -> None:
         self.disk = SimDisk(random.Random(1))
         self.disk.make_directories(ROOT)
         self.disk.sync_directory(Path("/"))
@@ -84,11 +91,10 @@ class Bench:
         self.worker = HandWorker()
         self.observer = Observer()
         self.flusher = Flusher(
-            self.disk.file_system(ROOT),
             disk=self.disk,
-            worker=self.worker,
+            workers=[self.worker] * threads,
+            timer=FlushTimer(self.observer, stall_ms=stall_ms),
             observer=self.observer,
-            stall_ms=stall_ms,
         )
 
     def log(self, name: str = "log") -> Log:

@@ -30,7 +30,7 @@ async def test_a_process_out_of_descriptors_does_not_blame_the_disk(sim: Simulat
     with pytest.raises(StorageFailedError, match="Too many open files"):
         append(manager, other, b"x")
     assert manager.directories[0].state == broker_pb2.ONLINE
-    host.disk.max_open_files = 1
+    host.disk.max_open_files = 2  # the journal keeps one
     for _ in range(10):
         await acknowledge(manager, log, b"x")
     await manager.stop()

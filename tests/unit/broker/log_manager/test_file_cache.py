@@ -48,35 +48,25 @@ def test_files_that_were_written_and_not_synced_are_the_last_to_lose_their_descr
         cache.open(ROOT / str(number), create=True).append([b"data"])
     assert written.opened is not None
     assert read.opened is None
-    assert not written.lost_unsynced
 
 
-def test_ten_thousand_written_files_stay_within_the_bound_and_say_what_they_lost(disk: SimDisk) -> None:
+def test_ten_thousand_written_files_stay_within_the_bound(disk: SimDisk) -> None:
     cache = FileCache(disk, capacity=100)
     files = [cache.open(ROOT / str(number), create=True) for number in range(10_000)]
     for file in files:
         file.append([b"data"])
     assert disk.open_files == 100
-    assert [file.lost_unsynced for file in files] == [True] * 9_900 + [False] * 100
-    disk.file_system(ROOT).sync()
-    for file in files:
-        file.mark_synced(file.version)
-    assert not any(file.lost_unsynced for file in files)
+    assert [file.read(0, 4) for file in files] == [b"data"] * 10_000
 
 
 def test_a_sync_covers_only_what_was_written_before_it_began(disk: SimDisk) -> None:
     cache = FileCache(disk, capacity=1)
-    file, other = cache.open(ROOT / "log", create=True), cache.open(ROOT / "other", create=True)
+    file = cache.open(ROOT / "log", create=True)
     file.append([b"one"])
-    captured = file.version
-    file.append([b"two"])
-    file.mark_synced(captured)
-    other.append([b"x"])
-    assert file.lost_unsynced
-    file.mark_synced(captured)
-    assert file.lost_unsynced
-    file.mark_synced(file.version)
-    assert not file.lost_unsynced
+    disk.before_sync = lambda path: file.append([b"two"])
+    file.sync()
+    cache.close_idle()
+    assert file.opened is not None
 
 
 def test_a_file_that_failed_to_sync_is_still_unsynced(disk: SimDisk) -> None:
@@ -87,8 +77,8 @@ def test_a_file_that_failed_to_sync_is_still_unsynced(disk: SimDisk) -> None:
     with pytest.raises(OSError):
         file.sync()
     disk.heal()
-    cache.open(ROOT / "other", create=True).size()
-    assert file.lost_unsynced
+    cache.close_idle()
+    assert file.opened is not None
 
 
 def test_a_file_that_is_closed_while_it_is_used_closes_after_the_use(disk: SimDisk) -> None:
@@ -126,8 +116,8 @@ def test_cutting_a_file_makes_it_unsynced_as_writing_does(disk: SimDisk) -> None
     file.append([b"data"])
     file.sync()
     file.truncate(1)
-    cache.open(ROOT / "other", create=True).size()
-    assert file.lost_unsynced
+    cache.close_idle()
+    assert file.opened is not None
     assert file.read_cached(0, 10) == b"d"
 
 

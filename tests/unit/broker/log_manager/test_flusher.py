@@ -8,7 +8,7 @@ import errno
 import pytest
 
 from streamkeep_broker.log.directories import flusher
-from streamkeep_broker.log.segment.file_cache import CachedFile, FileCache
+from streamkeep_broker.log.segment.file_cache import CachedFile
 from tests.unit.broker.log_manager.flusher_bench import ROOT, Bench, Log, Target
 from tests.unit.broker.log_manager.hand_worker import passes
 
@@ -86,85 +86,31 @@ async def test_nothing_is_called_flushed_before_it_is() -> None:
     assert bench.disk.read_file(ROOT / "log") == b"x"
 
 
-@pytest.mark.parametrize("files", [1, 4])
-async def test_up_to_four_things_are_synced_one_by_one(files: int) -> None:
-    bench = Bench()
-    logs = [bench.log(str(number)) for number in range(files)]
-    for log in logs:
-        log.new = False
-        bench.produce(log)
-    await passes()
-    await bench.worker.do_next()
-    assert (bench.disk.file_syncs, bench.disk.file_system_syncs) == (files, 0)
-
-
-async def test_five_files_are_made_durable_by_one_sync_of_their_file_system() -> None:
-    bench = Bench()
-    logs = [bench.log(str(number)) for number in range(5)]
+async def test_many_files_are_synced_on_several_threads_and_flushed_when_all_have_ended() -> None:
+    bench = Bench(threads=3)
+    logs = [bench.log(str(number)) for number in range(9)]
     for log in logs:
         bench.produce(log)
     await passes()
-    await bench.worker.do_next()
-    assert (bench.disk.file_syncs, bench.disk.file_system_syncs) == (0, 1)
-    assert [log.flushed_end for log in logs] == [1] * 5
+    assert len(bench.worker.queue) == 3
+    for _ in range(3):
+        assert not any(log.flushed_end for log in logs)
+        await bench.worker.do_next()
+    assert (bench.disk.file_syncs, [log.flushed_end for log in logs]) == (9, [1] * 9)
     bench.disk.power_cut()
-    assert [bench.disk.read_file(ROOT / str(number)) for number in range(5)] == [b"x"] * 5
-
-
-async def test_one_file_that_lost_its_descriptor_unsynced_needs_a_sync_of_the_file_system() -> None:
-    bench = Bench()
-    bench.cache = FileCache(bench.disk, capacity=1)
-    log, other = bench.log(), bench.log("other")
-    bench.produce(log)
-    other.append()
-    await passes()
-    log.append()
-    await bench.worker.do_next()
-    assert (bench.disk.file_syncs, bench.disk.file_system_syncs) == (0, 1)
-    assert log.flushed_end == 1
-    bench.flusher.request(log)
-    await passes()
-    await bench.worker.do_next()
-    bench.produce(log)
-    await passes()
-    await bench.worker.do_next()
-    assert (bench.disk.file_syncs, log.flushed_end) == (1, 3)
-
-
-async def test_a_flush_that_finds_no_descriptor_syncs_the_file_system(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    bench = Bench()
-    log = bench.log()
-    bench.produce(log)
-    await passes()
-    monkeypatch.setattr(CachedFile, "sync", _no_descriptor)
-    await bench.worker.do_next()
-    assert bench.disk.file_system_syncs == 1
-    assert log.flushed_end == 1
+    assert [bench.disk.read_file(log.path) for log in logs] == [b"x"] * 9
 
 
 def _no_descriptor(_file: CachedFile) -> None:
     raise OSError(errno.EMFILE, "Too many open files")
 
 
-def hide_errors(bench: Bench) -> None:
-    """The file system is one of those that cannot tell of failed writes."""
-
-    class Refusing(type(bench.flusher.file_system)):  # type: ignore[misc]
-        def sync(self) -> None:
-            raise OSError(errno.ENOSYS, "Function not implemented")
-
-    bench.flusher.file_system.__class__ = Refusing
-
-
-async def test_a_flush_that_can_neither_open_a_file_nor_sync_the_file_system_is_tried_again(
+async def test_a_flush_that_cannot_open_a_file_is_tried_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """And no disk is blamed. What waits for its end, to remove files, waits for the last attempt."""
     monkeypatch.setattr(flusher, "RETRY_S", 0.0)
     bench = Bench()
-    hide_errors(bench)
     log = bench.log()
     bench.produce(log)
     await passes()
@@ -176,18 +122,6 @@ async def test_a_flush_that_can_neither_open_a_file_nor_sync_the_file_system_is_
     assert (log.flushed_end, barrier.done(), bench.flusher.failed) == (0, False, False)
     await bench.worker.do_next()
     assert (log.flushed_end, barrier.done()) == (1, True)
-
-
-async def test_where_the_file_system_cannot_be_synced_each_file_is() -> None:
-    bench = Bench()
-    hide_errors(bench)
-    logs = [bench.log(str(number)) for number in range(5)]
-    for log in logs:
-        bench.produce(log)
-    await passes()
-    await bench.worker.do_next()
-    assert bench.disk.file_syncs == 5
-    assert [log.flushed_end for log in logs] == [1] * 5
 
 
 @pytest.mark.parametrize("files", [1, 9])

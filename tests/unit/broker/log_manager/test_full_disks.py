@@ -15,6 +15,7 @@ from streamkeep_proto.v1 import broker_pb2
 from tests.sim.simulation import Simulation, run_simulation
 from tests.support.broker.host import (
     DISK1,
+    JOURNAL_BYTES,
     MIB,
     TOPIC_ID,
     Host,
@@ -216,7 +217,8 @@ async def test_deleting_all_records_frees_a_disk_without_a_byte_left_and_survive
     log.delete_records(10)
     manager.store_log_start(log)
     await asyncio.sleep(4)
-    assert host.disk.used(DISK1) < used // 10 and log.stored_start_offset == 10
+    assert host.disk.used(DISK1) - JOURNAL_BYTES < (used - JOURNAL_BYTES) // 10
+    assert log.stored_start_offset == 10
     host.die(power_cut=True)
     (log,) = await host.start()
     assert (log.log_start_offset, log.log_end_offset, list(log.defects)) == (10, 10, [])

@@ -16,6 +16,8 @@ from tests.unit.broker.simulated import simulated
 class Home:
     """What upkeep sees of a directory: it counts its checkpoints, and hangs in them if it is told to."""
 
+    journal = None
+
     def __init__(self, host: Host, *, hangs: bool) -> None:
         self.directory = host.manager().directories[0]
         self.checkpoints = 0
@@ -41,6 +43,7 @@ async def test_a_disk_that_hangs_does_not_keep_the_others_from_being_looked_afte
     upkeep = LogMaintenance(
         [cast(OpenDirectory, hanging), cast(OpenDirectory, good)],
         open_rest=nothing_to_open,
+        create_journal=nothing_to_open,
         clock=host.machine.clock,
         retention_clock=RetentionClock(host.machine.clock),
         retention_check_ms=3_600_000,

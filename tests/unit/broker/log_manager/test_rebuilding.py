@@ -262,6 +262,7 @@ async def test_damaged_files_are_kept_and_the_log_begins_anew(sim: Simulation) -
     log = await filled(manager)
     path = log.segments[1].path
     await manager.stop()
+    host.disk.sync_all()
     host.disk.flip_bit(path, 150, 3)
     host.disk.remove_file(ONE / "clean-shutdown")
     host.disk.remove_file(ONE / "checkpoint")

@@ -44,7 +44,7 @@ async def test_a_deleted_partition_is_gone_at_once_and_from_disk_later(sim: Simu
     assert any(name.endswith(".deleted") for name in host.disk.list_directory(ONE))
     await asyncio.sleep(70)
     assert not any(name.endswith(".deleted") for name in host.disk.list_directory(ONE))
-    assert host.disk.open_files == 0
+    assert host.disk.open_files == 1, "the journal"
     assert manager.directories[0].state == broker_pb2.ONLINE
     await manager.stop()
 

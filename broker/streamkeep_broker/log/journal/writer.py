@@ -1,0 +1,269 @@
+"""Flushes small appends by group commit: one entry holds all that was appended while the last was written.
+
+The appends are already in their segments' page cache. A *checkpoint* syncs those segments in the background
+and then moves the ring's head, which frees the entries. A log that the journal cannot take goes to the
+`Flusher`, which also does all syncing of segments, so that one place sees every error.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+
+from streamkeep_broker.log.directories.flush_timer import FlushTimer
+from streamkeep_broker.log.directories.flusher import Flusher
+from streamkeep_broker.log.journal.file import JournalFile
+from streamkeep_broker.log.journal.format import BLOCK_BYTES, Header, encode_forget
+from streamkeep_broker.log.journal.ring import Ring
+from streamkeep_broker.log.partition_log import PartitionLog
+from streamkeep_common.limits import MIB
+from streamkeep_common.seams import Worker
+from streamkeep_common.tasks import cancel_and_wait
+
+MAX_ENTRY_BYTES = MIB
+"""Once an entry has this size, the remaining logs are synced instead, so that it stays quick to write."""
+
+_logger = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class JournalCounts:
+    """What the journals of a broker have done, for its metrics."""
+
+    entries: int = 0
+    written_bytes: int = 0
+    overflows: int = 0
+    """How often a log was synced only because the ring had no room for it."""
+
+
+class Journal:
+    """Writes the journal of one log directory, which must be empty at first. Call it from the event loop.
+
+    `on_failure` is called if a write fails. Nothing is written after that, or after a failed sync.
+    """
+
+    def __init__(
+        self,
+        file: JournalFile,
+        header: Header,
+        *,
+        worker: Worker,
+        flusher: Flusher,
+        timer: FlushTimer,
+        counts: JournalCounts,
+        on_failure: Callable[[OSError], None],
+    ) -> None:
+        self._file = file
+        self._header = header
+        """The latest header that was written or is being written."""
+        self._ring = Ring(header.blocks, header.head, header.head)
+        self._worker = worker
+        self._flusher = flusher
+        self._timer = timer
+        self._counts = counts
+        self._on_failure = on_failure
+        self._loop = asyncio.get_running_loop()
+        self._is_open = True
+        self._has_failed = False
+        self._is_armed = False
+        self._waiting: dict[PartitionLog, None] = {}
+        self._parked: dict[PartitionLog, None] = {}
+        """The logs that wait for the end of a sync of their files, which covers their earlier appends."""
+        self._writing: asyncio.Future[None] | None = None
+        self._ends: dict[PartitionLog, int] = {}
+        """The end offsets of the logs in the entry that is being written."""
+        self._live: dict[PartitionLog, int] = {}
+        """The logs that a replay would write to, each with the number of its latest entry."""
+        self._leaving: dict[PartitionLog, Callable[[], None]] = {}
+        self._forgetting: asyncio.Task[None] | None = None
+        self._checkpointing: asyncio.Task[None] | None = None
+
+    @property
+    def used_bytes(self) -> int:
+        """The size of the live entries."""
+        return (self._ring.tail - self._ring.head) * BLOCK_BYTES
+
+    # --- flushing ---
+
+    def request(self, log: PartitionLog) -> None:
+        """Schedule a flush of the log. When it is done, the log and its replica are notified."""
+        self._waiting[log] = None
+        if not self._is_armed:
+            self._arm()
+
+    def is_flushing(self, log: PartitionLog) -> bool:
+        """Return whether a flush of everything in the log is scheduled or running."""
+        return log in self._waiting or log in self._parked or self._ends.get(log) == log.log_end_offset
+
+    def _arm(self) -> None:
+        if self._waiting and not self._is_armed and self._writing is None:
+            self._is_armed = True
+            self._loop.call_soon(self._begin)
+
+    def _begin(self) -> None:
+        self._is_armed = False
+        waiting, self._waiting = self._waiting, {}
+        ring, live, ends = self._ring, self._live, self._ends
+        room = ring.room_bytes(len(live))
+        items: list[bytes] = []
+        size = 0
+        for log in waiting:
+            item = log.journal_item() if self._is_open and size < MAX_ENTRY_BYTES else None
+            if item is None:
+                self._pass_on(log)
+            elif (needed := len(item) if log in live else len(item) + BLOCK_BYTES) > room:
+                self._counts.overflows += 1
+                self._flusher.request(log)
+            else:
+                room, size = room - needed, size + len(item)
+                items.append(item)
+                ends[log], live[log] = log.begin_flush(), ring.tail
+        if items:
+            self._timer.begin()
+            self._writing = self._write_entry(items, size)
+            self._writing.add_done_callback(self._finish)
+        if ring.is_half_full(len(live)):
+            self.begin_checkpoint()
+
+    def _pass_on(self, log: PartitionLog) -> None:
+        """Handle a log that adds no item to this entry."""
+        if self._flusher.is_flushing(log):
+            # If it asked for another sync now, a busy log would never return to the journal.
+            if not self._parked:
+                self._flusher.after_flush(self._unpark)
+            self._parked[log] = None
+        elif not (log.is_flushed or self._has_failed):
+            self._flusher.request(log)
+
+    def _unpark(self) -> None:
+        self._waiting, self._parked = self._parked | self._waiting, {}
+        self._arm()
+
+    def _write_entry(self, items: list[bytes], size: int) -> asyncio.Future[None]:
+        number = self._ring.take(size)
+        self._counts.entries += 1
+        self._counts.written_bytes += (self._ring.tail - number) * BLOCK_BYTES
+        return self._worker.run(partial(self._file.write_entry, number, items))
+
+    def _finish(self, written: asyncio.Future[None]) -> None:
+        ends, self._ends, self._writing = self._ends, {}, None
+        if written.cancelled():  # only when the loop itself is torn down
+            return
+        if (error := written.exception()) is not None:
+            self._timer.abandon()
+            self._fail(error)
+            return
+        self._timer.end()
+        for log, end_offset in ends.items():
+            try:
+                log.journaled(end_offset)
+            except Exception:
+                # An error in one partition must not keep the others from learning that their data is durable.
+                _logger.exception("the flush succeeded, but updating %r afterwards failed", log)
+        self._arm()
+
+    def _fail(self, error: BaseException) -> None:
+        self._is_open, self._has_failed = False, True
+        if not isinstance(error, OSError):
+            _logger.error("unexpected error in the journal", exc_info=error)
+            error = OSError(errno.EIO, repr(error))
+        self._on_failure(error)
+
+    # --- checkpoints ---
+
+    def begin_checkpoint(self) -> None:
+        """Start freeing the entries that have been written, unless a checkpoint is running."""
+        is_idle = self._checkpointing is None or self._checkpointing.done()
+        if is_idle and self.used_bytes and not self._has_failed:
+            self._checkpointing = asyncio.ensure_future(self._guard(self._checkpoint))
+
+    async def checkpoint(self) -> None:
+        """Free the entries that have been written, unless the disk fails."""
+        await _ended(self._checkpointing)
+        self.begin_checkpoint()
+        await _ended(self._checkpointing)
+
+    async def _checkpoint(self) -> None:
+        head = self._ring.tail
+        await self._sync_segments(list(self._live))
+        await self._write_header(head)
+        self._ring.head = head
+        self._live = {log: number for log, number in self._live.items() if number >= head}
+
+    async def _sync_segments(self, logs: list[PartitionLog]) -> None:
+        """Make the logs' items durable in their segments, including those of the entry being written."""
+        await _ended(self._writing)
+        await self._flusher.sync_journaled(logs)
+
+    async def _write_header(self, head: int) -> None:
+        self._header = self._header._replace(head=head, written=self._ring.tail)
+        await self._worker.run(partial(self._file.write_header, self._header))
+
+    # --- forgetting ---
+
+    def forget(self, log: PartitionLog, then: Callable[[], None]) -> None:
+        """Stop flushing a log whose files are about to be truncated, moved or deleted.
+
+        `then` is called once no flush covers the log, and no replay would write to it: that would bring
+        removed records back, or overwrite their successors. It is also called if the disk fails.
+        """
+        self._waiting.pop(log, None)
+        self._parked.pop(log, None)
+        self._flusher.forget(log, partial(self._forget_items, log, then))
+
+    def _forget_items(self, log: PartitionLog, then: Callable[[], None]) -> None:
+        if log not in self._live:
+            then()
+            return
+        self._leaving[log] = then
+        if self._forgetting is None or self._forgetting.done():
+            self._forgetting = asyncio.ensure_future(self._forget_leaving())
+
+    async def _forget_leaving(self) -> None:
+        while self._leaving:
+            leaving, self._leaving = self._leaving, {}
+            await self._guard(partial(self._write_forgets, list(leaving)))
+            for then in leaving.values():
+                then()
+
+    async def _write_forgets(self, logs: list[PartitionLog]) -> None:
+        await self._sync_segments(logs)
+        forgets = [encode_forget(log.key) for log in logs if self._live.pop(log, None) is not None]
+        if forgets:
+            await self._write_entry(forgets, sum(map(len, forgets)))
+            # Without the header's word for it, decay in this entry would look like a torn write.
+            await self._write_header(self._header.head)
+
+    # --- background work ---
+
+    async def _guard(self, work: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await work()
+        except Exception as error:
+            self._fail(error)
+
+    async def empty(self) -> None:
+        """Pass all further flushes to the flusher, and free every entry unless the disk fails."""
+        self._is_open = False
+        waiting, self._waiting, self._parked = self._waiting | self._parked, {}, {}
+        for log in waiting:
+            self._flusher.request(log)
+        try:
+            await _ended(self._forgetting)
+            await self.checkpoint()
+        finally:
+            await cancel_and_wait(*filter(None, (self._forgetting, self._checkpointing)))
+
+    async def close(self) -> None:
+        """Close the file, once the writes that have begun have ended."""
+        await self._worker.run(self._file.close)
+
+
+async def _ended(work: asyncio.Future[None] | None) -> None:
+    """Wait until `work`, if there is any, has ended and its earlier callbacks have run."""
+    if work is not None:
+        await asyncio.wait([work])

@@ -1,0 +1,117 @@
+"""Mistakes in the journal, one or two for each of its rules."""
+
+from functools import partial
+from unittest.mock import patch
+
+from streamkeep_broker.log.directories import journal_setup
+from streamkeep_broker.log.journal import format as journal_format
+from streamkeep_broker.log.journal import replay, ring
+from streamkeep_broker.log.journal.writer import Journal
+from streamkeep_broker.log.partition_log import PartitionLog
+from tests.sim.journal import crashes, damage
+from tests.sim.mutant import Mutant, StumbledError
+from tests.sim.simulation import run_simulation
+from tests.sim.violation import InvariantError
+
+
+def broken_promise(run):
+    try:
+        run()
+    except InvariantError as error:
+        return str(error)
+    except Exception as error:
+        raise StumbledError(repr(error)) from error
+    return ""
+
+
+def in_power_cuts(seed):
+    return broken_promise(partial(crashes.run_seed, seed, every=11))
+
+
+def after_damage(seed):
+    return broken_promise(
+        lambda: [run_simulation(seed, partial(damage.lose, loss=loss)) for loss in damage.LOSSES]
+    )
+
+
+def trust_any_entry():
+    return patch.object(journal_format, "crc32c", lambda *_: 0)
+
+
+def call_journaled_records_synced():
+    rightly = PartitionLog.journaled
+
+    def journaled(log, end_offset):
+        log.synced(end_offset)
+        rightly(log, end_offset)
+
+    return patch.object(PartitionLog, "journaled", journaled)
+
+
+def journal_new_files():
+    return patch.object(PartitionLog, "_has_only_records", lambda log: True)
+
+
+def free_entries_without_syncing():
+    async def checkpoint(journal):
+        head = journal._ring.tail
+        await journal._write_header(head)
+        journal._ring.head = head
+
+    return patch.object(Journal, "_checkpoint", checkpoint)
+
+
+def never_forget():
+    return patch.object(Journal, "_write_forgets", Journal._sync_segments)
+
+
+def truncate_after_replay():
+    rightly = replay._write_runs
+
+    def write_runs(disk, segment, runs):
+        rightly(disk, segment, runs)
+        file = disk.open(segment)
+        file.truncate(runs[-1].position + len(runs[-1].data))
+        file.close()
+
+    return patch.object(replay, "_write_runs", write_runs)
+
+
+def keep_the_floor():
+    def replay_journal(*arguments, **options):
+        return replay.replay_journal(*arguments, **options)._replace(floors={})
+
+    return patch.object(journal_setup, "replay_journal", replay_journal)
+
+
+def call_any_damage_torn():
+    return patch.object(ring, "is_torn_tail", lambda *_: True)
+
+
+MUTANTS = (
+    Mutant("journal-unchecked", "a torn entry is replayed", trust_any_entry, in_power_cuts),
+    Mutant(
+        "journal-is-sync",
+        "an entry counts as a sync of the segment",
+        call_journaled_records_synced,
+        in_power_cuts,
+    ),
+    Mutant("journal-new-file", "an entry stands in for a new file", journal_new_files, in_power_cuts),
+    Mutant(
+        "journal-early-head",
+        "entries are freed before their segments are synced",
+        free_entries_without_syncing,
+        in_power_cuts,
+    ),
+    Mutant("journal-no-forget", "truncated records are replayed", never_forget, in_power_cuts),
+    Mutant(
+        "journal-truncates",
+        "replay cuts off what a later sync made durable",
+        truncate_after_replay,
+        in_power_cuts,
+    ),
+    Mutant(
+        "journal-no-floor", "records that cannot be replayed are not missed", keep_the_floor, after_damage
+    ),
+    Mutant("journal-all-torn", "a decayed entry passes for a torn one", call_any_damage_torn, after_damage),
+)

@@ -1,0 +1,247 @@
+"""The journal keeps every acknowledged record through any crash, or says that it could not."""
+
+import asyncio
+import errno
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from streamkeep import Admin, Producer
+from streamkeep_broker.log.directories.salvage import Salvage
+from streamkeep_broker.log.recovery.verify import verify_path
+from streamkeep_common.errors import StorageFailedError
+from streamkeep_common.image.features import JOURNAL_FEATURE_LEVEL
+from streamkeep_coordinator.metadata import cluster as first_records
+from tests.sim.journal import crashes
+from tests.sim.journal.damage import (
+    JOURNAL,
+    LOSSES,
+    RECORDS,
+    cut_power,
+    flip_entry,
+    flip_headers,
+    journaled,
+    lose,
+)
+from tests.sim.journal.mutants import MUTANTS
+from tests.sim.seeds import seeds
+from tests.sim.simulation import run_simulation
+from tests.sim.whole_cluster import DATA, WholeCluster
+from tests.support.broker.host import DISK1, ONE, TOPIC_ID, Host, acknowledge, append, create, until_flushed
+from tests.unit.broker.simulated import simulated
+
+
+def title(host, directory=ONE):
+    return host.disk.read_file(directory / "identity").decode().splitlines()[0]
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_power_cut_before_any_operation_on_the_disk_loses_and_revives_nothing(seed):
+    assert crashes.run_seed(seed)["journal sync"] > 10
+
+
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+def test_breaking_a_rule_of_the_journal_is_noticed(mutant):
+    with mutant.break_it():
+        assert any(mutant.look(seed) for seed in range(mutant.first_seed, mutant.first_seed + 20))
+
+
+@simulated
+async def test_small_appends_to_many_logs_take_one_write(sim):
+    host = Host(sim)
+    manager = await host.start()
+    logs = [create(manager, number) for number in range(16)]
+    for _ in range(2):
+        before = host.disk.file_syncs
+        for log in logs:
+            append(manager, log, b"x")
+        for log in logs:
+            await until_flushed(log)
+    assert host.disk.file_syncs == before + 1
+
+
+@simulated
+async def test_a_log_that_is_never_idle_returns_to_the_journal_after_a_sync(sim):
+    _, manager, log = await journaled(sim)
+    append(manager, log, bytes(70_000))
+    for _ in range(200):
+        append(manager, log, b"x")
+        await asyncio.sleep(0.00002)
+    assert manager.journals.counts.entries > RECORDS + 3
+
+
+@simulated
+async def test_a_full_ring_syncs_files_and_still_has_room_to_forget_every_log(sim):
+    host = Host(sim)
+    manager = await host.start(journal_bytes="64KiB")
+    logs = [create(manager, number) for number in range(30)]
+    for _ in range(4):
+        for log in logs:
+            append(manager, log, bytes(500))
+        for log in logs:
+            await until_flushed(log)
+    assert manager.journals.counts.overflows
+    for log in logs:
+        await manager.truncate(log, 3)
+    host.die(power_cut=True)
+    assert [(log.log_end_offset, log.defects) for log in await host.start()] == [(3, [])] * 30
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+def test_a_loss_of_something_durable_is_reported(loss):
+    async def story(sim):
+        _, (log,) = await lose(sim, loss)
+        assert log.defects
+
+    run_simulation(1, story)
+
+
+@simulated
+async def test_a_damaged_journal_is_reported_until_the_log_is_copied_again_or_the_loss_is_accepted(sim):
+    host, manager = await lose(sim, "an entry decays")
+    await manager.stop()
+    (log,) = manager = await host.start()
+    assert "remove" in log.defects[0].reason and host.disk.exists(ONE / "journal.broken")
+    await manager.stop()
+    host.disk.remove_file(log.path / "incomplete")
+    (log,) = manager = await host.start()
+    await acknowledge(manager, log, b"x")
+
+
+@pytest.mark.parametrize("copy", [0, 1])
+def test_a_decayed_header_does_not_lead_back_to_records_that_were_truncated(copy):
+    async def story(sim):
+        host, manager, log = await journaled(sim)
+        await manager.checkpoint()
+        await manager.truncate(log, 2)
+        host.die(power_cut=True)
+        flip_headers(host, copy)
+        (log,) = await host.start()
+        assert (log.log_end_offset, log.defects) == (2, [])
+
+    run_simulation(1, story)
+
+
+@simulated
+async def test_a_decayed_forget_does_not_pass_for_a_torn_write(sim):
+    host, manager, log = await journaled(sim)
+    await manager.truncate(log, 2)
+    host.die(power_cut=True)
+    flip_entry(host, RECORDS - 1)
+    (log,) = await host.start()
+    assert log.log_end_offset == 2 and log.defects
+
+
+@simulated
+async def test_retention_leaves_a_segment_until_it_is_synced(sim):
+    _, manager, log = await journaled(sim)
+    log.advance_high_watermark(RECORDS)
+    log.delete_records(RECORDS)
+    assert not log.take_unneeded_segments(0)
+    await manager.checkpoint()
+    assert log.take_unneeded_segments(0)
+
+
+@simulated
+async def test_a_log_without_room_for_its_replay_stays_closed_and_holds_up_no_other(sim):
+    host, manager, log = await journaled(sim)
+    other = create(manager, 1)
+    for _ in range(3):
+        await acknowledge(manager, other, b"x")
+    cut_power(host, log)
+    host.disk.fail("write", error=errno.ENOSPC, under=log.path)
+    (other,) = manager = await host.start()
+    await manager.truncate(other, 1)
+    host.die(power_cut=True)
+    manager = await host.start()
+    host.disk.heal()
+    await asyncio.sleep(3)
+    assert [manager.get(TOPIC_ID, number).log_end_offset for number in (0, 1)] == [RECORDS, 1]
+    assert manager.open_directories[0].journal is not None
+
+
+@simulated
+async def test_a_failed_write_of_the_journal_takes_the_directory_offline_and_changes_no_log(sim):
+    host, manager, log = await journaled(sim)
+    host.disk.fail("sync", under=JOURNAL)
+    append(manager, log, b"x")
+    with pytest.raises(StorageFailedError):
+        await manager.truncate(log, 2)
+    assert manager.directories[0].is_offline and log.flushed_end_offset == RECORDS
+    host.disk.heal()
+    host.die(power_cut=True)
+    (log,) = await host.start()
+    assert log.log_end_offset >= RECORDS and not log.defects
+
+
+@pytest.mark.parametrize("size", [0, 65_536])
+def test_a_journal_is_replayed_before_it_is_resized_or_removed(size):
+    async def story(sim):
+        host, _, log = await journaled(sim)
+        cut_power(host, log)
+        (log,) = await host.start(journal_bytes=size)
+        assert log.log_end_offset == RECORDS
+        assert (host.disk.file_size(JOURNAL) if host.disk.exists(JOURNAL) else 0) == size
+        assert title(host).endswith("2" if size else "1")
+
+    run_simulation(1, story)
+
+
+@simulated
+async def test_a_cleanly_stopped_directory_does_not_need_its_journal(sim):
+    host, manager, _ = await journaled(sim)
+    await manager.stop()
+    host.die(power_cut=True)
+    host.disk.remove_file(JOURNAL)
+    (log,) = await host.start()
+    assert (log.log_end_offset, log.defects) == (RECORDS, [])
+
+
+@simulated
+async def test_a_nearly_full_disk_gets_its_journal_once_it_has_room(sim):
+    host = Host(sim)
+    host.disk.set_capacity(100_000, mount=DISK1)
+    manager = await host.start()
+    await acknowledge(manager, create(manager), b"x")
+    assert not host.disk.exists(JOURNAL)
+    host.disk.set_capacity(1 << 20, mount=DISK1)
+    await asyncio.sleep(2)
+    assert manager.open_directories[0].journal is not None
+
+
+@simulated
+async def test_the_offline_tools_see_the_records_in_the_journal_and_its_damage(sim):
+    host, _, log = await journaled(sim)
+    cut_power(host, log)
+    host.disk.open(log.segments[0].path).append([b"torn"])
+    assert not list(verify_path(host.disk, ONE))
+    assert len(list(Salvage(host.disk, log.path).committed())) == RECORDS
+    flip_entry(host, 2)
+    assert any("journal is damaged" in each.problem for each in verify_path(host.disk, ONE))
+    with pytest.raises(ValueError, match="journal is damaged"):
+        Salvage(host.disk, log.path)
+
+
+def test_journals_begin_when_the_feature_level_is_raised_and_outlast_a_power_cut_of_all_brokers():
+    async def story(sim):
+        cluster = WholeCluster(sim, brokers=3, broker_settings={"journal_bytes": "1MiB"})
+        await cluster.start()
+        async with cluster.client() as client, Admin(client) as admin, Producer(client) as producer:
+            await admin.create_topic("events", partitions=1)
+            for number in range(40):
+                if number == 20:
+                    assert {title(host, Path(DATA))[-1] for host in cluster.brokers.values()} == {"1"}
+                    await admin.upgrade_features()
+                await producer.send_and_wait("events", b"x")
+                await asyncio.sleep(0.1)
+            for host in cluster.brokers.values():
+                assert title(host, Path(DATA))[-1] == "2"
+                assert host.machine.component.logs.journals.counts.entries
+                host.cut_power()
+            for number in cluster.brokers:
+                await cluster.start_broker(number)
+            assert (await producer.send_and_wait("events", b"x")).offset == 40
+
+    with patch.object(first_records, "MAX_FEATURE_LEVEL", JOURNAL_FEATURE_LEVEL - 1):
+        run_simulation(1, story)
