@@ -1,7 +1,7 @@
 # The benchmarks: `make bench ONLY=NAME` runs bench-NAME. Peers are installed into .bench/.
 .PHONY: bench-kafka-protocol bench-kafka bench-groups bench-queues bench-streams bench-connect bench-postgres bench-authorizer bench-tls \
 	bench-compaction bench-pipes bench-metadata bench-memory bench-catch-up compaction-speed pipes metadata-scale \
-	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-lockstep bench-mirror bench-scale bench-registry
+	memory catch-up bench-records bench-transactions bench-tables bench-console bench-fleet bench-lockstep bench-flushes bench-mirror bench-scale bench-registry
 
 # ONLY=records or ONLY=transactions runs one half. FOLDER=/dev/shm/bench takes the disk out of the comparison.
 bench-kafka: setup ## Records and transactions beside a real Kafka; needs java and mvn (ROUNDS, NODES, FOLDER)
@@ -17,6 +17,9 @@ bench-fleet: setup ## Many small producers beside the last release and Kafka (RA
 
 bench-lockstep: setup ## The brokers' CPU time per round and per batch, beside the last release (ROUNDS, PEERS=none)
 	$(BIN)/python -m tests.bench.lockstep $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PEERS),--peers $(PEERS))
+
+bench-flushes: setup ## Flush and commit latency by partitions, also beside another writer (REQUESTS, PEERS=none)
+	$(BIN)/python -m tests.bench.flushes $(if $(REQUESTS),--requests $(REQUESTS)) $(if $(PEERS),--peers $(PEERS))
 
 bench-groups: setup ## Rebalances, failover and commits beside Kafka (PEER=none runs without it)
 	$(BIN)/python -m tests.bench.groups $(if $(filter none,$(PEER)),--without-kafka)

@@ -94,12 +94,12 @@ class Leader:
         return batch
 
 
-async def connect(system, stack):
+async def connect(system, stack, partitions=PARTITIONS):
     """Create the topic, and return a subscribed Leader for each broker."""
     async with Admin(system.bootstrap) as admin:
         while len(brokers := (await admin.describe_cluster()).brokers) < 3 or any(b.fenced for b in brokers):
             await asyncio.sleep(0.1)
-        await admin.create_topic("lockstep", partitions=PARTITIONS, replication_factor=3)
+        await admin.create_topic("lockstep", partitions=partitions, replication_factor=3)
         await admin.wait_until_in_sync("lockstep")
         topic = await admin.describe_topic("lockstep")
     leaders = []

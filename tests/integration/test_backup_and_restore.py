@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from streamctl.main import cli
 from streamkeep import Admin, Consumer, Producer
 from streamkeep_broker.log.directories.salvage import Salvage
-from streamkeep_broker.log.recovery.verify import read_segment
+from streamkeep_broker.log.directories.verify import read_segment
 from streamkeep_common.records.decode import decode_batch
 from streamkeep_common.seams.real.disk import RealDisk
 from tests.support.cli.program import STREAMCTL

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from streamkeep_broker.log.directories.verify import Finding, read_segment, verify_path
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, Checkpoint
-from streamkeep_broker.log.recovery.verify import Finding, read_segment, verify_path
 from streamkeep_common.errors import CorruptLogError
 from streamkeep_proto.v1.records_pb2 import LogSegment
 from tests.sim.disk import SimDisk

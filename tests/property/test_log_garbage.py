@@ -7,8 +7,8 @@ import asyncio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from streamkeep_broker.log.directories.verify import Finding, StoredBatch, read_segment
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint
-from streamkeep_broker.log.recovery.verify import Finding, StoredBatch, read_segment
 from streamkeep_proto.v1.records_pb2 import LogSegment
 from tests.sim.disk import SimDisk
 from tests.support.broker.logs import (

@@ -17,7 +17,7 @@ from streamctl.ui.command_groups import NounGroup
 from streamctl.ui.output import emit, emit_item, json_text, note
 
 if TYPE_CHECKING:
-    from streamkeep_broker.log.recovery.verify import Finding, StoredBatch
+    from streamkeep_broker.log.directories.verify import Finding, StoredBatch
 
 SEGMENT_PATTERN = "[0-9]" * 20 + ".log"
 
@@ -43,7 +43,7 @@ def dump(invocation: Invocation, /, *, file: Path, records: bool) -> None:
     Prints one line per batch and, with --records, one line of JSON per record; -o json prints only JSON
     lines. Damaged data is reported on stderr and makes the exit code 1.
     """
-    from streamkeep_broker.log.recovery.verify import Finding
+    from streamkeep_broker.log.directories.verify import Finding
 
     findings = 0
     for item in _items(file):
@@ -58,7 +58,7 @@ def dump(invocation: Invocation, /, *, file: Path, records: bool) -> None:
 
 
 def _items(file: Path) -> Iterator[StoredBatch | Finding]:
-    from streamkeep_broker.log.recovery.verify import read_segment
+    from streamkeep_broker.log.directories.verify import read_segment
     from streamkeep_common.seams.real.disk import RealDisk
 
     try:
@@ -91,7 +91,7 @@ def verify(invocation: Invocation, /, *, path: Path) -> None:
     Reports each problem with its file and byte position, and exits with 1 if there are any. A segment that a
     broker is currently writing may appear to have a torn write at its end.
     """
-    from streamkeep_broker.log.recovery.verify import verify_path
+    from streamkeep_broker.log.directories.verify import verify_path
     from streamkeep_common.seams.real.disk import RealDisk
 
     if path.is_dir() and not any(path.rglob(SEGMENT_PATTERN)):

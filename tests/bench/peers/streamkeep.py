@@ -32,6 +32,8 @@ class Streamkeep:
         self._kafka_addresses = {node: reserve_address() for node in self._nodes if kafka}
         self.kafka_bootstrap = ",".join(self._kafka_addresses.values())
         self.bootstrap = ""
+        self.metrics_addresses: dict[int, str] = {}
+        """Where each broker serves its metrics. Set it before `start`."""
 
     def start(self) -> float:
         """Start with fresh data folders; return the seconds until all said that they were ready."""
@@ -47,6 +49,8 @@ class Streamkeep:
             options = ["--listen", "127.0.0.1:0", "--coordinators", self.bootstrap]
             if address := self._kafka_addresses.get(node):
                 options += ["--listeners.kafka.protocol", "kafka", "--listeners.kafka.listen", address]
+            if address := self.metrics_addresses.get(node):
+                options += ["--metrics-listen", address]
             self._spawn("broker", node, *options)
         for name in self._processes:
             self._wait_until_ready(name)

@@ -170,7 +170,7 @@ def ignore(*_arguments):
 
 
 def run_seed(seed, every=1):
-    """Check every so many operations, and return how often each kind of thing happened. Raises InvariantError."""
+    """Check every so many operations, and count what happened. Raises InvariantError."""
     copies, seen = run_simulation(seed, lambda simulation: Work(simulation, every).run())
 
     async def recover_each(simulation):
@@ -181,7 +181,7 @@ def run_seed(seed, every=1):
             try:
                 await check(await host.start(**BROKER), promises)
             except InvariantError as error:
-                error.add_note(f"seed {seed}: a power cut before {operation}, in copy {number}")
+                error.add_note(f"seed {seed}, copy {number}: before {operation}")
                 raise
             host.die()
 

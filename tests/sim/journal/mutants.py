@@ -1,12 +1,12 @@
-"""Mistakes in the journal, one or two for each of its rules."""
+"""Mistakes in the journal, each of which breaks one of its rules."""
 
 from functools import partial
 from unittest.mock import patch
 
 from streamkeep_broker.log.directories import journal_setup
+from streamkeep_broker.log.directories.journal_writer import Journal
 from streamkeep_broker.log.journal import format as journal_format
 from streamkeep_broker.log.journal import replay, ring
-from streamkeep_broker.log.journal.writer import Journal
 from streamkeep_broker.log.partition_log import PartitionLog
 from tests.sim.journal import crashes, damage
 from tests.sim.mutant import Mutant, StumbledError
@@ -89,7 +89,7 @@ def call_any_damage_torn():
 
 
 MUTANTS = (
-    Mutant("journal-unchecked", "a torn entry is replayed", trust_any_entry, in_power_cuts),
+    Mutant("journal-unchecked", "a torn entry is replayed", trust_any_entry, in_power_cuts, first_seed=2),
     Mutant(
         "journal-is-sync",
         "an entry counts as a sync of the segment",

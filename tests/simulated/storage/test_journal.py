@@ -9,7 +9,7 @@ import pytest
 
 from streamkeep import Admin, Producer
 from streamkeep_broker.log.directories.salvage import Salvage
-from streamkeep_broker.log.recovery.verify import verify_path
+from streamkeep_broker.log.directories.verify import verify_path
 from streamkeep_common.errors import StorageFailedError
 from streamkeep_common.image.features import JOURNAL_FEATURE_LEVEL
 from streamkeep_coordinator.metadata import cluster as first_records

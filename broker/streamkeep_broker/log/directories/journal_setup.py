@@ -13,11 +13,11 @@ from functools import partial
 from pathlib import Path
 
 from streamkeep_broker.log.directories.directory import RESUME_FACTOR
+from streamkeep_broker.log.directories.journal_writer import Journal, JournalCounts
 from streamkeep_broker.log.directories.open_directory import OpenDirectory
 from streamkeep_broker.log.journal.file import JournalFile, create_journal, ring_blocks
 from streamkeep_broker.log.journal.format import BROKEN_JOURNAL_NAME, JOURNAL_NAME, Header
 from streamkeep_broker.log.journal.replay import replay_journal
-from streamkeep_broker.log.journal.writer import Journal, JournalCounts
 from streamkeep_common.seams import Disk
 
 _logger = logging.getLogger(__name__)

@@ -22,12 +22,12 @@ from streamkeep_broker.log.directories.identity import (
     note_journal,
     note_opened,
 )
+from streamkeep_broker.log.directories.journal_writer import Journal
 from streamkeep_broker.log.directories.partition_name import DELETED_SUFFIX, MISPLACED_SUFFIX, ORPHANED_SUFFIX
 from streamkeep_broker.log.directories.position_file import write_position
 from streamkeep_broker.log.directories.startup import FoundLog
 from streamkeep_broker.log.directories.volume import Removals, Volume
 from streamkeep_broker.log.journal.format import MAX_ITEM_BYTES
-from streamkeep_broker.log.journal.writer import Journal
 from streamkeep_broker.log.partition_log import PartitionLog
 from streamkeep_broker.log.recovery.checkpoints import Checkpoint, write_checkpoints
 from streamkeep_broker.log.retention import FOR_EVER

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from streamkeep_broker.log.directories.journal_view import JournalView
 from streamkeep_broker.log.directories.partition_name import parse_directory_name
-from streamkeep_broker.log.journal.view import JournalView
+from streamkeep_broker.log.directories.verify import Finding, read_segment
 from streamkeep_broker.log.recovery.checkpoints import BEGINNING, read_checkpoints
-from streamkeep_broker.log.recovery.verify import Finding, read_segment
 from streamkeep_broker.log.segment.files import (
     FULL_TRUNCATION_NAME,
     LOG_SUFFIX,

@@ -1,1 +1,1 @@
-"""Opens a log after a clean shutdown or a crash, and verifies its files."""
+"""Opens a log after a clean shutdown or a crash."""

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from streamkeep_broker.log.recovery.verify import Finding, StoredBatch, read_segment, verify_path
+from streamkeep_broker.log.directories.verify import Finding, StoredBatch, read_segment, verify_path
 from streamkeep_common.records import decode_batch
 from tests.support.broker.logs import (
     PATH,

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from streamkeep_broker.log.journal.view import JournalView, ReplayedSegment
+from streamkeep_broker.log.directories.journal_view import JournalView, ReplayedSegment
 from streamkeep_broker.log.leader_epochs import BrokenEpochsError, LeaderEpochs
 from streamkeep_broker.log.producers.producer_snapshot import BrokenSnapshotError, decode_snapshot
 from streamkeep_broker.log.segment.files import (
