@@ -23,10 +23,12 @@ def write_keys(path, keys):
 
 
 @pytest.fixture
-def open_on_loopback(monkeypatch, tmp_path):
+async def open_on_loopback(monkeypatch, tmp_path):
     """Clears the providers' variables. Gives `open(url, endpoint, keys)`, for which both are required."""
     for name in cloud_variables():
         monkeypatch.delenv(name)
+
+    buckets = []
 
     def opened(url, endpoint, keys):
         assert urlsplit(endpoint).hostname == "127.0.0.1"
@@ -36,9 +38,12 @@ def open_on_loopback(monkeypatch, tmp_path):
             "az": f"endpoint={endpoint},account_name=own",
             "gs": f"base_url={endpoint},allow_http=true",
         }[urlsplit(url).scheme]
-        return open_bucket(url, options=options, credentials=write_keys(tmp_path / "keys", keys))
+        buckets.append(open_bucket(url, options=options, credentials=write_keys(tmp_path / "keys", keys)))
+        return buckets[-1]
 
-    return opened
+    yield opened
+    for bucket in buckets:
+        await bucket.close()
 
 
 @contextmanager

@@ -6,7 +6,6 @@ one is built on the disk interface and makes each object durable.
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import random
 from collections.abc import Callable, Iterator
@@ -27,15 +26,15 @@ from streamkeep_common.seams.bucket import (
     missing_object,
     short_object,
 )
+from streamkeep_common.seams.buckets.threads import RequestThreads
 from streamkeep_common.seams.clock import Clock
 from streamkeep_common.seams.disk import Disk
-from streamkeep_common.seams.workers import Worker, Workers
+from streamkeep_common.seams.workers import Workers
 
 T = TypeVar("T")
 
-_THREADS: Final = 4
+_THREADS: Final = 8
 _ABANDONED_AFTER_MS: Final = 24 * 3_600_000
-_CLOSE_TIMEOUT_S: Final = 5.0
 _DENIED: Final = (errno.EACCES, errno.EPERM, errno.EROFS)
 _ABSENT: Final = (FileNotFoundError, NotADirectoryError, IsADirectoryError)
 
@@ -49,11 +48,9 @@ class FolderBucket:
         self.url = url
         self._root = root
         self._disk = disk
-        self._workers = workers
+        self._threads = RequestThreads(workers, limit=_THREADS)
         self._clock = clock
         self._rng = rng
-        self._started: list[Worker] = []
-        self._queued: list[int] = []
 
     async def put(self, name: str, data: bytes) -> None:
         check_put(name, data)
@@ -90,24 +87,14 @@ class FolderBucket:
         await self._run("delete", name, lambda: self._delete(self._root / name, abandoned_ms))
 
     async def close(self) -> None:
-        with suppress(TimeoutError):  # A hung mount must not keep the process from stopping.
-            async with asyncio.timeout(_CLOSE_TIMEOUT_S):
-                await asyncio.gather(*(worker.close() for worker in self._started))
+        await self._threads.close()
 
     async def _run(self, action: str, name: str, work: Callable[[], T]) -> T:
-        """Run `work` on the least busy thread, and translate its errors."""
-        if all(self._queued) and len(self._started) < _THREADS:
-            self._started.append(self._workers.start("bucket"))
-            self._queued.append(0)
-        chosen = self._queued.index(min(self._queued))
-        self._queued[chosen] += 1
         try:
-            return await self._started[chosen].run(lambda: self._in_folder(work))
+            return await self._threads.run(lambda: self._in_folder(work))
         except OSError as error:
             kind = BucketDeniedError if error.errno in _DENIED else BucketUnavailableError
             raise kind(f"cannot {action} {self.url}/{name}: {error.strerror or error}") from error
-        finally:
-            self._queued[chosen] -= 1
 
     # The rest runs on a worker thread.
 

@@ -1,12 +1,16 @@
-"""A bucket in an S3-compatible store, Google Cloud Storage or Azure Blob Storage, through obstore."""
+"""A bucket in an S3-compatible store, Google Cloud Storage or Azure Blob Storage, through obstore.
+
+It uses the library's blocking calls on threads of its own. The asynchronous ones wake the event loop from a
+thread that nobody can join, which aborts the process if the interpreter exits at that moment.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from datetime import timedelta
-from typing import Final
+from typing import Final, TypeVar
 from urllib.parse import quote, unquote
 
 from obstore.exceptions import BaseError, PermissionDeniedError, UnauthenticatedError
@@ -27,7 +31,12 @@ from streamkeep_common.seams.bucket import (
 )
 from streamkeep_common.seams.buckets.configuration import StoreConfiguration
 from streamkeep_common.seams.buckets.library import cause_of, open_store
+from streamkeep_common.seams.buckets.threads import RequestThreads
+from streamkeep_common.seams.workers import Workers
 
+T = TypeVar("T")
+
+_THREADS: Final = 64
 _WRITING: Final = {"timeout": timedelta(minutes=5), "connect_timeout": timedelta(seconds=5)}
 _READING: Final = _WRITING | {"read_timeout": timedelta(seconds=30)}
 """A download may take as long as an upload, but not stand still."""
@@ -45,10 +54,11 @@ _MAX_CAUSE_CHARACTERS: Final = 500
 class ObjectStoreBucket:
     """Implements `seams.bucket.Bucket`. The library never retries, since callers have their own backoff."""
 
-    def __init__(self, url: str, configuration: StoreConfiguration) -> None:
+    def __init__(self, url: str, configuration: StoreConfiguration, workers: Workers) -> None:
         """Raises ValueError if the library refuses an option or a key."""
         self.url = url
         self._configuration = configuration
+        self._threads = RequestThreads(workers, limit=_THREADS)
         try:
             self._writer = open_store(url, configuration.options, client=_WRITING, retries=0)
             self._reader = open_store(url, configuration.options, client=_READING, retries=0)
@@ -58,55 +68,59 @@ class ObjectStoreBucket:
 
     async def put(self, name: str, data: bytes) -> None:
         check_put(name, data)
-        with self._errors("write", name):
-            # One plain request: a crash would leave the parts of a multipart upload behind, and a conditional
-            # write that is repeated reports its own object as a conflict.
-            await self._writer.put_async(name, data, mode="overwrite", use_multipart=False)
+        # One plain request: a crash would leave the parts of a multipart upload behind, and a conditional
+        # write that is repeated reports its own object as a conflict.
+        await self._run(
+            "write", name, lambda: self._writer.put(name, data, mode="overwrite", use_multipart=False)
+        )
 
     async def get(self, name: str) -> bytes:
         check_name(name)
-        with self._errors("read", name):
-            response = await self._reader.get_async(name)
+
+        def download() -> bytes:
+            response = self._reader.get(name)
             check_size(self.url, name, response.meta["size"])
-            return bytes(await response.bytes_async())
+            return bytes(response.bytes())
+
+        return await self._run("read", name, download)
 
     async def get_range(self, name: str, start: int, end: int) -> bytes:
         check_range(name, start, end)
-        with self._errors("read", name, end=end):
-            data = await self._reader.get_range_async(name, start=start, end=end)
+        data = await self._run(
+            "read", name, lambda: bytes(self._reader.get_range(name, start=start, end=end)), end
+        )
         if len(data) != end - start:
             raise short_object(self.url, name, end)
-        return bytes(data)
+        return data
 
     async def list_objects(self, folder: str = "") -> list[StoredObject]:
         prefix = folder_prefix(folder)
-        found: list[StoredObject] = []
-        with self._errors("list", prefix):
-            async for chunk in self._reader.list(prefix or None, chunk_size=1000):
-                found += (
-                    StoredObject(each["path"], each["size"], int(each["last_modified"].timestamp() * 1000))
-                    for each in chunk
-                )
-        return sorted(found)
+
+        def listing() -> list[StoredObject]:
+            return sorted(
+                StoredObject(each["path"], each["size"], int(each["last_modified"].timestamp() * 1000))
+                for chunk in self._reader.list(prefix or None, chunk_size=1000)
+                for each in chunk
+            )
+
+        return await self._run("list", prefix, listing)
 
     async def list_folders(self, folder: str = "") -> list[str]:
         prefix = folder_prefix(folder)
-        with self._errors("list", prefix):
-            listing = await self._reader.list_with_delimiter_async(prefix or None)
+        listing = await self._run("list", prefix, lambda: self._reader.list_with_delimiter(prefix or None))
         return sorted(each.rpartition("/")[2] for each in listing["common_prefixes"])
 
     async def delete(self, name: str) -> None:
         check_name(name)
-        with suppress(ObjectMissingError), self._errors("delete", name):
-            await self._reader.delete_async(name)
+        with suppress(ObjectMissingError):
+            await self._run("delete", name, lambda: self._reader.delete(name))
 
     async def close(self) -> None:
-        """Do nothing: the library closes its connections when the stores are collected."""
+        await self._threads.close()
 
-    @contextmanager
-    def _errors(self, action: str, name: str, *, end: int | None = None) -> Iterator[None]:
+    async def _run(self, action: str, name: str, request: Callable[[], T], end: int | None = None) -> T:
         try:
-            yield
+            return await self._threads.run(request)
         except _LIBRARY_ERRORS as error:
             # The library's error may contain a signed URL, so it must not appear in a traceback.
             raise self._translated(error, action, name, end) from None

@@ -46,7 +46,7 @@ def open_bucket(url: str, *, options: str = "", credentials: str = ENVIRONMENT) 
         from streamkeep_common.seams.buckets.object_store import ObjectStoreBucket
     except ModuleNotFoundError as error:
         raise ValueError(f"{url} needs {error.name}: pip install 'streamkeep[tier]'") from None
-    return ObjectStoreBucket(url, configuration)
+    return ObjectStoreBucket(url, configuration, RealWorkers())
 
 
 def _read_key_file(path: str) -> str:

@@ -1,6 +1,8 @@
 """How object stores are configured and asked. Requests go only to stand-ins on loopback, always with keys."""
 
+import asyncio
 import json
+import threading
 import traceback
 
 import pytest
@@ -126,6 +128,23 @@ async def test_a_failed_request_is_sent_once_and_its_error_has_no_key(url, keys,
             await bucket.get("NoSuchKey")
     assert len(requests) == 1
     assert SECRET not in "".join(traceback.format_exception(failed.value)) + repr(bucket)
+
+
+async def test_no_thread_of_the_library_calls_into_python(opened, monkeypatch):
+    """Such a thread cannot be joined, and aborts the process if the interpreter exits meanwhile."""
+    loop, callers = asyncio.get_running_loop(), set()
+    wake = loop.call_soon_threadsafe
+
+    def recorded(*arguments, **options):
+        callers.add(threading.current_thread())
+        return wake(*arguments, **options)
+
+    monkeypatch.setattr(loop, "call_soon_threadsafe", recorded)
+    with stand_in() as (endpoint, _):
+        bucket = opened(STORES[0][0], endpoint, STORES[0][1])
+        await bucket.put("a", b"x")
+        await bucket.close()
+    assert [(each.name, each.is_alive()) for each in callers] == [("bucket", False)]
 
 
 async def test_azure_names_a_missing_object(opened):
