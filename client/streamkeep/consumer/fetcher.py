@@ -7,8 +7,9 @@ resets out-of-range positions according to the `reset` option.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from typing import Literal
 
 from streamkeep.client import Client
@@ -75,7 +76,7 @@ class Fetcher:
         self._in_turns: set[PartitionReader] = set()
         self._arrived = asyncio.Event()
         self._is_woken = False
-        self._last_subscription = 0
+        self.subscription_numbers: Iterator[int] = itertools.count(1)
         self._leaderless_since_s: float | None = None
         self._has_warned = False
         self.moves = 0
@@ -206,10 +207,6 @@ class Fetcher:
         await asyncio.gather(*(link.end() for link in self._links.values()), return_exceptions=True)
 
     # --- FetchEvents ---
-
-    def next_subscription(self) -> int:
-        self._last_subscription += 1
-        return self._last_subscription
 
     def context(self, reader: PartitionReader) -> FetchContext:
         return self._routes[reader].context()

@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from typing import Protocol
 
-from streamkeep.broker_streams import RECONNECT, run_stream
 from streamkeep.client import Client
 from streamkeep.connections import Purpose
 from streamkeep.groups.membership import Membership
@@ -18,6 +17,7 @@ from streamkeep.groups.offsets import CommittedOffset
 from streamkeep.groups.outbox import OnCommitted, Outbox
 from streamkeep.routing import find_hosts
 from streamkeep.topic_partition import TopicPartition
+from streamkeep_common.broker_streams import RECONNECT, run_stream
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import (
     FencedMemberEpochError,

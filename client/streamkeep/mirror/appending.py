@@ -8,9 +8,10 @@ from collections import deque
 from collections.abc import Callable
 
 from streamkeep.client import Client
-from streamkeep.mirror.streams import SharedStream, StreamPool, Subscription
+from streamkeep.mirror.streams import DEAD_S, StreamPool, Subscription
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import from_proto
+from streamkeep_common.fetch_stream import SubscriptionStream
 from streamkeep_common.methods import MIRROR_APPEND
 from streamkeep_common.tasks import AutoResetEvent
 from streamkeep_proto.v1.mirroring_pb2 import MirrorAppendRequest, MirrorAppendResponse, MirrorResult
@@ -19,7 +20,24 @@ MAX_SKIP = 2**32
 """The most offsets by which one request may advance a mirror partition's log end without appending records.
 """
 
-_Stream = SharedStream[MirrorAppendRequest, MirrorAppendResponse]
+
+class _Stream(SubscriptionStream[MirrorAppendRequest, MirrorAppendResponse, "Appender"]):
+    def __init__(self, address: str, pool: StreamPool[_Stream]) -> None:
+        super().__init__(address, MirrorAppendRequest, pool.check_leaders, dead_s=DEAD_S)
+        self._client = pool.client
+
+    def on_message(self, message: MirrorAppendResponse) -> None:
+        self.silences = 0
+        for result in message.results:
+            if (appender := self.subscriptions.get(result.subscription)) is None:
+                continue
+            if result.error.code:
+                appender.fail(from_proto(result.error))
+                self._client.metadata.refresh_soon()
+            else:
+                appender.receive(result)
+        if message.HasField("closing"):
+            raise from_proto(message.closing.error)
 
 
 class MirrorAppends:
@@ -28,7 +46,9 @@ class MirrorAppends:
     """
 
     def __init__(self, client: Client) -> None:
-        self._pool = StreamPool(client, MIRROR_APPEND, self._on_response, streams_per_broker=1)
+        self._pool: StreamPool[_Stream] = StreamPool(
+            client, MIRROR_APPEND, lambda address: _Stream(address, self._pool), streams_per_broker=1
+        )
 
     async def open(
         self,
@@ -61,19 +81,8 @@ class MirrorAppends:
         """End all appenders. The client stays open."""
         await self._pool.close()
 
-    def _on_response(self, stream: _Stream, response: MirrorAppendResponse) -> None:
-        for result in response.results:
-            appender = stream.subscriptions.get(result.subscription)
-            if not isinstance(appender, Appender):
-                continue
-            if result.error.code:
-                appender.fail(from_proto(result.error))
-                self._pool.client.metadata.refresh_soon()
-            else:
-                appender.receive(result)
 
-
-class Appender(Subscription[MirrorAppendRequest, MirrorAppendResponse]):
+class Appender(Subscription[_Stream]):
     """Sends appends and other changes ("pushes") to one mirror partition's leader, without waiting for the
     responses to earlier ones. Close it after use.
 

@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from streamkeep.client import Client
 from streamkeep.mirror.frames import Chunk, chunks_of
-from streamkeep.mirror.streams import SharedStream, StreamPool, Subscription
+from streamkeep.mirror.streams import DEAD_S, StreamPool, Subscription
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import InvalidRequestError, StreamkeepError, from_proto
+from streamkeep_common.fetch_stream import FetchStream
 from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.methods import FETCH
-from streamkeep_proto.v1.broker_pb2 import READ_UNCOMMITTED, FetchedPartition, FetchRequest, FetchResponse
+from streamkeep_proto.v1.broker_pb2 import READ_UNCOMMITTED, FetchedPartition, FetchResponse
 
 BUDGET_BYTES = 256 * MIB
 MAX_WINDOW_BYTES = 32 * MIB
@@ -39,8 +40,11 @@ class FrameFetcher:
         self.reader_count = 0
         self._budget_bytes = budget_bytes
         self._has_room = asyncio.Event()
-        self._pool = StreamPool(
-            client, FETCH, self._on_response, streams_per_broker=STREAMS_PER_BROKER, wait_for_room=self._wait
+        self._pool: StreamPool[_Stream] = StreamPool(
+            client,
+            FETCH,
+            lambda address: _Stream(address, self._pool, self._pause),
+            streams_per_broker=STREAMS_PER_BROKER,
         )
 
     @property
@@ -88,27 +92,34 @@ class FrameFetcher:
         """End all fetches. The client stays open."""
         await self._pool.close()
 
+    def _pause(self) -> Awaitable[None] | None:
+        return self._wait() if self.held_bytes >= self._budget_bytes else None
+
     async def _wait(self) -> None:
         while self.held_bytes >= self._budget_bytes:
             self._has_room.clear()
             await self._has_room.wait()
 
-    def _on_response(
-        self, stream: SharedStream[FetchRequest, FetchResponse], response: FetchResponse
+
+class _Stream(FetchStream["FrameReader"]):
+    def __init__(
+        self, address: str, pool: StreamPool[_Stream], pause: Callable[[], Awaitable[None] | None]
     ) -> None:
-        if response.leadership_unconfirmed:
-            self._pool.check_leaders()
-        for fetched in response.partitions:
-            reader = stream.subscriptions.get(fetched.subscription)
-            if isinstance(reader, FrameReader):
-                try:
-                    reader.receive(fetched)
-                except StreamkeepError as error:
-                    reader.fail(error)
-                    self._pool.client.metadata.refresh_soon()
+        super().__init__(address, pool.client.clock, pool.check_leaders, dead_s=DEAD_S)
+        self._client, self._pause = pool.client, pause
+
+    def on_fetched(self, reader: FrameReader, fetched: FetchedPartition) -> None:
+        try:
+            reader.receive(fetched)
+        except StreamkeepError as error:
+            reader.fail(error)
+            self._client.metadata.refresh_soon()
+
+    def on_answered(self, _response: FetchResponse, /) -> Awaitable[None] | None:
+        return self._pause()
 
 
-class FrameReader(Subscription[FetchRequest, FetchResponse]):
+class FrameReader(Subscription[_Stream]):
     """Buffers the batches fetched from one partition, grouping consecutive ones into `Chunk` objects. Close
     it after use.
     """
@@ -146,7 +157,7 @@ class FrameReader(Subscription[FetchRequest, FetchResponse]):
         due_bytes = window_bytes - self._held_bytes - self.credit_bytes
         if self.stream is not None and due_bytes >= window_bytes // 8:
             self.credit_bytes += due_bytes
-            self.stream.request().credit.add(subscription=self.number, bytes=due_bytes)
+            self.stream.grant(self.number, due_bytes)
 
     def close(self) -> None:
         super().close()

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 from typing import Protocol
 
-from streamkeep.broker_streams import RECONNECT, LeadershipChecks, run_stream
 from streamkeep.client import Client
 from streamkeep.connections import Purpose
 from streamkeep.producer.dispatch import Dispatch, Sent
 from streamkeep.producer.metrics import ProducerCounts
+from streamkeep_common.broker_streams import RECONNECT, LeadershipChecks, run_stream
 from streamkeep_common.client_log import get_logger
 from streamkeep_common.errors import StreamkeepError, raise_if_error
 from streamkeep_common.methods import INIT_PRODUCER, PRODUCE

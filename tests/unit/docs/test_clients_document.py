@@ -10,7 +10,6 @@ from dataclasses import replace
 
 from crc32c import crc32c
 
-from streamkeep.broker_streams import RECONNECT, SILENCE_S
 from streamkeep.consumer.fetcher import _RETRY as FETCH_RETRY
 from streamkeep.consumer.route import REPLICA_RETRY
 from streamkeep.metadata_cache import REFRESH_INTERVAL_S
@@ -20,6 +19,7 @@ from streamkeep.producer.sender import _RETRY as PRODUCE_RETRY
 from streamkeep_broker.services.fetch_session import MAX_SUBSCRIPTIONS
 from streamkeep_broker.streaming.limits import CLIENT_HEARTBEAT_S, MAX_PARTITIONS_PER_REQUEST
 from streamkeep_common import limits
+from streamkeep_common.broker_streams import RECONNECT, SILENCE_S
 from streamkeep_common.coordinators.search import HEDGE_DELAY_S
 from streamkeep_common.errors import BY_CODE, StreamkeepError
 from streamkeep_common.partitioning import murmur2

@@ -7,10 +7,9 @@ subscription fetches records that are needed and no longer cached. All batches a
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import NamedTuple, Protocol
 
@@ -18,6 +17,7 @@ from streamkeep_broker.groups.queues.frames import CachedFrames, DecodedFrames, 
 from streamkeep_broker.groups.queues.state import Cursor
 from streamkeep_broker.groups.store import GroupEnvironment
 from streamkeep_common import methods
+from streamkeep_common.broker_streams import exchange
 from streamkeep_common.errors import (
     CorruptDataError,
     OffsetOutOfRangeError,
@@ -27,11 +27,13 @@ from streamkeep_common.errors import (
     from_rpc,
     raise_if_error,
 )
+from streamkeep_common.fetch_stream import FetchStream
 from streamkeep_common.limits import KIB, MIB
 from streamkeep_common.records import verify_batch
 from streamkeep_common.records.markers import AbortedBatches
-from streamkeep_common.seams.network import ClientStream, RpcError
-from streamkeep_common.tasks import AutoResetEvent, BackgroundTasks, run_halves
+from streamkeep_common.seams.clock import Clock
+from streamkeep_common.seams.network import RpcError
+from streamkeep_common.tasks import BackgroundTasks
 from streamkeep_proto.v1.broker_pb2 import (
     EARLIEST,
     EPOCH_END,
@@ -39,7 +41,6 @@ from streamkeep_proto.v1.broker_pb2 import (
     READ_COMMITTED,
     READ_UNCOMMITTED,
     FetchedPartition,
-    FetchRequest,
     FetchResponse,
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -52,7 +53,7 @@ REFETCH_BYTES = 512 * KIB
 MAX_REFETCHES = 8
 """How many partitions of a queue fetch uncached batches at once, so that these do not evict each other."""
 RETRY_S = 0.05
-SILENCE_S = 3.0
+DEAD_S = 3.0
 """A leader sends a heartbeat twice a second, so a stream that is silent for this long is broken."""
 UNKNOWN = -1
 
@@ -111,22 +112,23 @@ class _Subscription(NamedTuple):
     id: int
 
 
-class _Link:
-    """The Fetch stream to one broker."""
+class _Link(FetchStream[tuple[Source, int]]):
+    """The Fetch stream to one broker. Each subscription has its partition and its first offset."""
 
-    def __init__(self, broker_id: int) -> None:
+    def __init__(
+        self,
+        broker_id: int,
+        clock: Clock,
+        handle: Callable[[_Subscription, Source, int, FetchedPartition], None],
+    ) -> None:
+        super().__init__(broker_id, clock, lambda: None, dead_s=DEAD_S)  # New leaders appear in the image.
         self.broker_id = broker_id
-        self.sources: dict[int, tuple[Source, int]] = {}
-        """The partition and first offset of each subscription, by subscription id."""
-        self._last_id = 0
-        self._request = FetchRequest()
-        self._has_request = AutoResetEvent()
+        self._handle = handle
 
     def start(self, source: Source, position: Cursor, credit_bytes: int, leader_epoch: int) -> _Subscription:
-        self._last_id += 1
-        self.sources[self._last_id] = source, position.offset
-        self._pending().start.add(
-            subscription=self._last_id,
+        number = self.add((source, position.offset))
+        self.request().start.add(
+            subscription=number,
             topic_id=source.topic_id,
             partition=source.number,
             offset=position.offset,
@@ -135,24 +137,14 @@ class _Link:
             credit_bytes=credit_bytes,
             isolation=READ_COMMITTED,
         )
-        return _Subscription(self, self._last_id)
+        return _Subscription(self, number)
 
-    def credit(self, subscription_id: int, size_bytes: int) -> None:
-        self._pending().credit.add(subscription=subscription_id, bytes=size_bytes)
+    def on_fetched(self, subscriber: tuple[Source, int], fetched: FetchedPartition) -> None:
+        self._handle(_Subscription(self, fetched.subscription), *subscriber, fetched)
 
-    def stop(self, subscription_id: int) -> None:
-        del self.sources[subscription_id]
-        self._pending().stop.append(subscription_id)
-
-    def _pending(self) -> FetchRequest:
-        self._has_request.set()
-        return self._request
-
-    async def send_requests(self, stream: ClientStream[FetchRequest, FetchResponse]) -> None:
-        while True:
-            await self._has_request.wait()
-            request, self._request = self._request, FetchRequest()
-            await stream.send(request)
+    def on_answered(self, _response: FetchResponse, /) -> None:
+        if not self.subscriptions:
+            raise UnavailableError("the stream is no longer needed")
 
 
 class TopicReader:
@@ -256,14 +248,14 @@ class TopicReader:
             source.problem = "it has no leader"
             return None
         if broker_id not in self._links:
-            self._links[broker_id] = _Link(broker_id)
+            self._links[broker_id] = _Link(broker_id, self._environment.clock, self._handle)
             self._tasks.spawn(partial(self._run_link, self._links[broker_id]))
         return self._links[broker_id].start(source, position, credit_bytes, leader_epoch)
 
     def _unsubscribe(self, source: Source) -> None:
         for each in (source.subscription, source.refetch):
             if each is not None:
-                each.link.stop(each.id)
+                each.link.remove(each.id)
         source.subscription = source.refetch = None
         self._refetching.discard(source)
         source.is_verified = False
@@ -280,7 +272,7 @@ class TopicReader:
         window_bytes = self._window_bytes
         missing_bytes = window_bytes - source.ahead_bytes - source.credit_bytes
         if source.subscription is not None and missing_bytes * 2 >= window_bytes:
-            source.subscription.link.credit(source.subscription.id, missing_bytes)
+            source.subscription.link.grant(source.subscription.id, missing_bytes)
             source.credit_bytes += missing_bytes
 
     def _retry_soon(self) -> None:
@@ -302,40 +294,19 @@ class TopicReader:
     # --- responses ---
 
     async def _run_link(self, link: _Link) -> None:
-        error: StreamkeepError = UnavailableError(f"broker {link.broker_id} is not responding")
         try:
-            stream = await self._environment.peers.open(link.broker_id, methods.FETCH)
-            try:
-                await run_halves(link.send_requests(stream), self._receive(link, stream))
-            finally:
-                stream.cancel()
+            error = await exchange(await self._environment.peers.open(link.broker_id, methods.FETCH), link)
         except RpcError as failure:
             error = from_rpc(failure)
         except StreamkeepError as failure:
             error = failure
         del self._links[link.broker_id]
-        for source, _ in list(link.sources.values()):
+        for source, _ in list(link.subscriptions.values()):
             self._failed(source, error)
 
-    async def _receive(self, link: _Link, stream: ClientStream[FetchRequest, FetchResponse]) -> None:
-        """Handle responses until the stream ends, falls silent, or is no longer needed."""
-        while link.sources:
-            received_bytes = stream.received_bytes
-            try:
-                async with asyncio.timeout(SILENCE_S):
-                    response = await stream.receive()
-            except TimeoutError:
-                if stream.received_bytes == received_bytes:
-                    return
-                continue
-            if response is None or response.HasField("closing"):
-                return
-            for fetched in response.partitions:
-                if fetched.subscription in link.sources:
-                    self._handle(_Subscription(link, fetched.subscription), fetched)
-
-    def _handle(self, subscription: _Subscription, fetched: FetchedPartition) -> None:
-        source, first_offset = subscription.link.sources[subscription.id]
+    def _handle(
+        self, subscription: _Subscription, source: Source, first_offset: int, fetched: FetchedPartition
+    ) -> None:
         decoded = self._cache.decoded
         try:
             if fetched.HasField("error"):
@@ -368,7 +339,7 @@ class TopicReader:
 
     def _take_refetched(self, source: Source, subscription: _Subscription, frames: list[Frame]) -> None:
         if frames:
-            subscription.link.stop(subscription.id)
+            subscription.link.remove(subscription.id)
             source.refetch = None
             self._refetching.discard(source)
         for frame in frames:

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from streamkeep.broker_streams import exchange
+from streamkeep_common.broker_streams import exchange
 from streamkeep_common.errors import InvalidRequestError, UnavailableError
 from streamkeep_common.seams.network import ClientStream, RpcError, Status
 from streamkeep_proto.v1.broker_pb2 import FetchRequest, FetchResponse

@@ -58,8 +58,8 @@ class StreamHandler(Protocol[Q_co, R_contra]):
         """Send messages until cancelled."""
         ...
 
-    def on_message(self, message: R_contra) -> None:
-        """Handle one received message."""
+    def on_message(self, message: R_contra) -> Awaitable[None] | None:
+        """Handle one received message. The result, if any, is awaited before the next one is received."""
         ...
 
     def on_silence(self) -> None:
@@ -106,7 +106,10 @@ async def _receive_loop(stream: ClientStream[Q, R], handler: StreamHandler[Q, R]
             async with RunningTimeout(patience_s) as timeout:
                 while (message := await stream.receive()) is not None:
                     timeout.restart(SILENCE_S)
-                    handler.on_message(message)
+                    if (pause := handler.on_message(message)) is not None:
+                        timeout.pause()
+                        await pause
+                        timeout.restart(SILENCE_S)
                 return
         except TimeoutError:
             patience_s = STILL_SILENT_S
