@@ -127,9 +127,9 @@ class Appender(Subscription[_Stream]):
         self,
         *,
         log_start_offset: int,
-        compaction_limit: int,
-        lag_ms: int | None,
-        on_stored: Callable[[], None],
+        compaction_limit: int = 0,
+        lag_ms: int | None = None,
+        on_stored: Callable[[], None] | None = None,
     ) -> None:
         """Send the partition's leader the mirroring lag and two limits. The leader may delete records below
         `log_start_offset`, and compact records below `compaction_limit`. `on_stored` is called when it has

@@ -19,6 +19,7 @@ from streamkeep.client import Client, parse_bootstrap
 from streamkeep.references import resolve_references
 from streamkeep.security import CREDENTIAL_OPTIONS, TLS_OPTIONS, ClientSecurity
 from streamkeep_common.limits import MAX_GROUP_NAME, MIB
+from streamkeep_common.mirroring import LOCAL_SETTINGS
 from streamkeep_common.records import Codec
 from streamkeep_common.text_files import text_of
 from streamkeep_common.topics import SCHEMAS_TOPIC
@@ -45,7 +46,7 @@ _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_-]{0,99}")
 _TOPIC_PATTERN = re.compile(r"[a-zA-Z0-9._*-]{1,249}")
 MAX_PATTERNS = 1_000
 _PATTERN_LISTS = ("topics", "exclude_topics", "groups", "exclude_groups")
-_KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls", "compression", "start")
+_KEYS = ("name", "source", "destination", *_PATTERN_LISTS, "acls", "compression", "start", "settings")
 _CODECS = (*(each.name.lower() for each in Codec), SOURCE_CODEC)
 _SECURITY_KEYS = ("tls", *TLS_OPTIONS, *CREDENTIAL_OPTIONS)
 
@@ -114,10 +115,12 @@ class LinkConfig:
     acls: bool = False
     compression: str = SOURCE_CODEC
     start: str | datetime = "earliest"
+    settings: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     def __post_init__(self) -> None:
         check_link_name(self.name)
         _check_start(self.start)
+        _check_settings(self.settings)
         for key in _PATTERN_LISTS:
             _check_patterns(key, getattr(self, key))
         if not self.topics:
@@ -157,8 +160,9 @@ class LinkConfig:
         """Return this mirroring configuration with the source and destination clusters exchanged.
 
         `start` does not carry over, because the way back must have everything that was written meanwhile.
+        Nor do `settings`, which belong to the destination.
         """
-        return replace(self, source=self.destination, destination=self.source, start="earliest")
+        return replace(self, source=self.destination, destination=self.source, start="earliest", settings={})
 
     @property
     def named_topics(self) -> set[str]:
@@ -214,6 +218,16 @@ def _check_start(start: object) -> None:
         raise LinkFileError(
             '`start` must be "earliest", "latest", or a time with its zone and without quotes, such as '
             "2026-03-01T12:00:00Z"
+        )
+
+
+def _check_settings(settings: object) -> None:
+    if not isinstance(settings, Mapping) or not all(isinstance(each, str) for each in settings.values()):
+        raise LinkFileError('`settings` must be a table of topic settings in quotes, such as { tier = "on" }')
+    for name in sorted(settings.keys() - LOCAL_SETTINGS):
+        raise LinkFileError(
+            f"`settings` cannot have {name!r:.120}: a mirror has its source's settings, except for "
+            f"{', '.join(sorted(LOCAL_SETTINGS))}"
         )
 
 

@@ -417,12 +417,14 @@ class _Attempt:
         if self._is_reporting or not is_due:
             return
         point = point_of_partition(stored, self._mirror, self._topic_partition.partition)
+        pending = self._destination.state.pending_of(self._mirror) if stored is None else None
+        limit = point or point_of_partition(pending, self._mirror, self._topic_partition.partition)
         self._is_reporting, self._reported_s, self._reported_point = True, now_s, stored
         if stored is not None and (stored.is_from_mirror or point is None):
             stored = None  # The lag is unknown.
         self._appender.set_limits(
             log_start_offset=self._checkpoint.intact_from if point is None else point.log_start_offset,
-            compaction_limit=0 if point is None else point.stable_offset,
+            compaction_limit=0 if limit is None else limit.stable_offset,
             lag_ms=None if stored is None else max(0, self._clock.now_ms() - stored.asked_ms),
             on_stored=self._on_reported,
         )

@@ -32,7 +32,7 @@ from streamkeep.mirror.planning import State, TopicPlan
 from streamkeep.mirror.points import PendingPoint, PendingPoints, Progress, covers, stored_points
 from streamkeep.mirror.source import Source, SourceCluster, SourcePartition, SourceTopic
 from streamkeep.mirror.starts import first_cuts
-from streamkeep.mirror.state import ACLS, POINT, STATUS, USED, read_checkpoints, write_state
+from streamkeep.mirror.state import ACLS, PENDING, POINT, STATUS, USED, read_checkpoints, write_state
 from streamkeep.mirror.status import topic_status
 from streamkeep.offsets import list_offsets
 from streamkeep.producer.producer import Producer
@@ -222,7 +222,7 @@ class Leader:
         """
         source, mirror = plan.source, plan.mirror
         if source is not None and plan.state is State.CREATING:
-            topic = planning.new_mirror(self._config.name, cluster_id, source)
+            topic = planning.new_mirror(self._config.name, cluster_id, source, self._config.settings)
             try:
                 await self._check_readable(source, cluster_id)
                 topic.mirror.cuts.extend(await self._first_cuts(source))
@@ -289,11 +289,27 @@ class Leader:
                 parts = stored_points(complete, mirrors, self._config)
                 records = {POINT + topic: each for topic, each in parts.items()}
             if records or self._clock.monotonic() >= status_due_s:
-                await self._write(
-                    {**records, **self._used_offsets(mirrors, records), STATUS: self._status(known)}
-                )
+                records |= self._used_offsets(mirrors, records) | self._upload_limits(mirrors)
+                await self._write({**records, STATUS: self._status(known)})
                 status_due_s = self._clock.monotonic() + 1.5 * ROUND_S
                 self._has_stored.set()
+
+    def _upload_limits(self, mirrors: Mapping[str, TopicInfo]) -> dict[str, Message]:
+        """Return the records that let tiered mirrors upload during their first copy, which might otherwise
+        not fit on the disks. A compacted topic stays whole on disk anyway.
+        """
+        state = self._destination.state
+        waiting = {
+            name: each
+            for name, each in mirrors.items()
+            if planning.is_tiered(each)
+            and not planning.is_compacted(planning.settings_in(each))
+            and state.point_of(each) is None
+        }
+        if not waiting or (oldest := self._pending.oldest) is None:
+            return {}
+        parts = stored_points(oldest, waiting, self._config)
+        return {PENDING + name: each for name, each in parts.items() if each != state.pending.get(name)}
 
     def _used_offsets(self, mirrors: Mapping[str, TopicInfo], points: Collection[str]) -> dict[str, Message]:
         """Return the records that say how far the source is ahead of the stored restore points. `points` has

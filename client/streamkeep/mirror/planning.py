@@ -123,9 +123,9 @@ def _state_without_mirror(
     return State.CONFLICT, "the destination has an unrelated topic of this name"
 
 
-def new_mirror(link: str, cluster_id: str, source: SourceTopic) -> NewTopic:
+def new_mirror(link: str, cluster_id: str, source: SourceTopic, local_settings: Mapping[str, str] | None = None) -> NewTopic:
     """Return the request that creates the mirror of a source topic. `cluster_id` is the source cluster's id.
-    The mirror gets the destination's default replication factor.
+    The mirror gets the destination's default replication factor, and `local_settings`.
     """
     mirror = MirrorChange(
         state=TOPIC_MIRROR,
@@ -135,7 +135,7 @@ def new_mirror(link: str, cluster_id: str, source: SourceTopic) -> NewTopic:
         origin_id=source.origin_id,
         generation=source.generation,
     )
-    settings = _copied(source.settings)
+    settings = {**_copied(source.settings), **(local_settings or {})}
     return NewTopic(name=source.name, partitions=source.partitions, settings=settings, mirror=mirror)
 
 
@@ -186,6 +186,11 @@ def uncopied_offsets(source: TopicPoint, promoted: TopicInfo) -> int:
 def is_compacted(settings: Mapping[str, str]) -> bool:
     """Return whether a topic with these settings is compacted."""
     return COMPACT in settings.get("cleanup_policy", "")
+
+
+def is_tiered(topic: TopicInfo) -> bool:
+    """Return whether the topic's records are uploaded to its cluster's bucket."""
+    return settings_in(topic).get("tier") == "on"
 
 
 def settings_in(topic: TopicInfo) -> dict[str, str]:

@@ -64,6 +64,11 @@ class PendingPoints:
     def __len__(self) -> int:
         return len(self._points)
 
+    @property
+    def oldest(self) -> PendingPoint | None:
+        """The oldest point. No point that can still be stored has a lower last stable offset."""
+        return self._points[0] if self._points else None
+
     def add(self, pending: PendingPoint) -> None:
         """Add the newest restore point. If there are too many, drop the one whose removal leaves the smallest
         gap in time.

@@ -33,6 +33,7 @@ from streamkeep_proto.v1.mirror_state_pb2 import (
 )
 
 POINT, SEED, USED, CONTROL, STATUS, ACLS = "point/", "seed/", "used/", "control/", "status", "acls"
+PENDING = "pending/"
 
 TRANSACTION_TIMEOUT_MS = 10_000
 """The timeout of the transactions that write a link's state topic. It limits how long a crashed process's
@@ -58,10 +59,12 @@ class LinkState:
     """The mirroring state that a link saves in the topic `__mirror.<link>` of its destination cluster.
 
     `points` has each topic's latest restore point, a snapshot of the source's offsets that the mirror has
-    reached. `seeds` has the initial leader epochs of mirrors that used to be writable topics.
+    reached. `seeds` has the initial leader epochs of mirrors that used to be writable topics. `pending`
+    has the oldest point that a tiered mirror was still catching up with before its first one was stored.
     """
 
     points: dict[str, StoredPoint] = field(default_factory=dict)
+    pending: dict[str, StoredPoint] = field(default_factory=dict)
     seeds: dict[str, EpochSeed] = field(default_factory=dict)
     used: dict[str, UsedOffsets] = field(default_factory=dict)
     controls: dict[str, TopicControl] = field(default_factory=dict)
@@ -78,6 +81,14 @@ class LinkState:
         source_id = stored.point.topics[0].topic_id
         is_current = stored.mirror_version >= self.seed_of(mirror).mirror_version
         return stored if is_current and mirror.mirror.peer_topic_id in (b"", source_id) else None
+
+    def pending_of(self, mirror: TopicInfo) -> StoredPoint | None:
+        """Return the point that a mirror is catching up with, unless the mirror has been changed since."""
+        pending = self.pending.get(mirror.name)
+        if pending is None or len(pending.point.topics) != 1:
+            return None
+        is_current = (pending.topic_id, pending.mirror_version) == (mirror.topic_id, mirror.mirror.version)
+        return pending if is_current else None
 
     def seed_of(self, mirror: TopicInfo) -> EpochSeed:
         """Return the leader epochs that were saved when this topic changed from writable to mirror. Copying
@@ -122,6 +133,8 @@ class LinkState:
     def _apply(self, key: str, value: bytes) -> None:
         if key.startswith(POINT):
             self.points[key.removeprefix(POINT)] = StoredPoint.FromString(value)
+        elif key.startswith(PENDING):
+            self.pending[key.removeprefix(PENDING)] = StoredPoint.FromString(value)
         elif key.startswith(SEED):
             self.seeds[key.removeprefix(SEED)] = EpochSeed.FromString(value)
         elif key.startswith(USED):

@@ -39,7 +39,7 @@ from streamkeep.mirror.operations.steps import (
     stored_state,
     with_retries,
 )
-from streamkeep.mirror.planning import acls_of_link, is_compacted, settings_in
+from streamkeep.mirror.planning import acls_of_link, is_compacted, is_tiered, settings_in
 from streamkeep.mirror.points import first_offsets
 from streamkeep.mirror.source import SourcePartition
 from streamkeep.mirror.state import ACLS, USED, LinkState, read_checkpoints, seed_mirrors
@@ -279,7 +279,7 @@ class Demotion:
         if recopied := [each for each in recopied if planned[each].common_end > starts[each]]:
             yield (
                 f"until the reversed link has caught up, only {live} has some records of "
-                f"{listed(recopied)}: compaction requires copying them again"
+                f"{listed(recopied)}: compaction or tiered storage requires copying them again"
             )
         if emptied := [each for each, plan in planned.items() if plan.may_be_emptied]:
             yield (
@@ -402,7 +402,8 @@ class _Planner(NamedTuple):
         if is_undone and not may_compact and compacted_end == _promotion_offset(topic, each.partition):
             # The failover's gap counts as compacted, but it has replaced no record.
             kind, compacted_end = CUT_TAIL, 0
-        kept = stable if compacted_end > stable or may_compact else common
+        # So may the bucket, whose objects record the outcome of every transaction in them.
+        kept = stable if compacted_end > stable or may_compact or is_tiered(topic) else common
         cut = MirrorCut(partition=each.partition, offset=kept, kind=kind) if kept < end else None
         epoch = SourceEpoch()
         if kept < start:

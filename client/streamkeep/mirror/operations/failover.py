@@ -43,6 +43,7 @@ from streamkeep.mirror.operations.steps import (
     stored_state,
     with_retries,
 )
+from streamkeep.mirror.points import point_of_partition
 from streamkeep.mirror.state import USED, LinkState, read_checkpoints, read_state, state_writer, store
 from streamkeep.topic_partition import TopicPartition
 from streamkeep_common.errors import StaleMirrorVersionError, UnknownTopicError
@@ -338,6 +339,9 @@ class Promotion:
                     )
                 if appender.stored.last_stable_offset < appender.end_offset:
                     await appender.abort_open_transactions()
+                if point := point_of_partition(state.point_of(topic), topic, each.partition):
+                    # The link may have been stopped before it passed on the point's deletions.
+                    appender.set_limits(log_start_offset=point.log_start_offset)
                 appender.skip_to(
                     plans.first_new_offset(branches[each], used[each.topic][each.partition], skip)
                 )
