@@ -123,7 +123,9 @@ def _state_without_mirror(
     return State.CONFLICT, "the destination has an unrelated topic of this name"
 
 
-def new_mirror(link: str, cluster_id: str, source: SourceTopic, local_settings: Mapping[str, str] | None = None) -> NewTopic:
+def new_mirror(
+    link: str, cluster_id: str, source: SourceTopic, local_settings: Mapping[str, str] | None = None
+) -> NewTopic:
     """Return the request that creates the mirror of a source topic. `cluster_id` is the source cluster's id.
     The mirror gets the destination's default replication factor, and `local_settings`.
     """

@@ -8,6 +8,7 @@ has one partition, with these keys:
   point/TOPIC  a StoredPoint        seed/TOPIC  an EpochSeed
   used/TOPIC   a UsedOffsets        control/TOPIC  a TopicControl
   status       a StoredStatus       acls        a CopiedAcls
+  pending/TOPIC  a StoredPoint that a tiered mirror has yet to reach, until its first one is stored
 Readers ignore other keys. The group commits an offset for each mirror partition, whose metadata is a
 MirrorCheckpoint in base64.
 

@@ -41,7 +41,7 @@ def slow_partition(regions, topic_id, wait_s):
 async def consume(regions, found):
     async with Consumer(regions.east.client) as consumer:
         await consumer.assign({("t", 0): "earliest", ("t", 1): "earliest"})
-        async for record in consumer.records():
+        async for record in consumer:
             found.append(record.value)
 
 
@@ -58,7 +58,7 @@ async def mirror(regions, found):
     await regions.sleep(3)
     async with Consumer(regions.west.client) as consumer:
         await consumer.assign({("t", 0): "earliest", ("t", 1): "earliest"})
-        async for record in consumer.records():
+        async for record in consumer:
             found.append(record.value)
 
 
