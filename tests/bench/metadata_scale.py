@@ -21,6 +21,7 @@ from typing import NamedTuple
 import pytest
 
 from streamkeep_common.image import ClusterImage, SnapshotBuilder, apply, difference, to_records
+from streamkeep_common.image.features import MAX_FEATURE_LEVEL
 from streamkeep_coordinator.metadata import brokers, create
 from streamkeep_coordinator.metadata.cluster import create_cluster
 from streamkeep_coordinator.metadata.registration import register_broker
@@ -101,7 +102,11 @@ def build(shape: Shape) -> ClusterImage:
 
 def new_cluster() -> ClusterImage:
     member = QuorumMember(
-        coordinator_id=1, directory_id=bytes(16), voter=True, min_feature_level=1, max_feature_level=3
+        coordinator_id=1,
+        directory_id=bytes(16),
+        voter=True,
+        min_feature_level=1,
+        max_feature_level=MAX_FEATURE_LEVEL,
     )
     founded = create_cluster("A" * 22, QuorumRecord(cluster_epoch=1, members=[member]))
     image = committed(ClusterImage(), founded.records)
@@ -112,7 +117,7 @@ def new_cluster() -> ClusterImage:
             address=f"host-{broker_id}:7201",
             directory_ids=[broker_id.to_bytes(16, "big")],
             min_feature_level=1,
-            max_feature_level=3,
+            max_feature_level=MAX_FEATURE_LEVEL,
         )
         image = committed(image, register_broker(image, request).records)
         image = committed(image, brokers.unfence_broker(image, broker_id, 1).records)
@@ -188,7 +193,7 @@ def report_commands(image: ClusterImage) -> None:
 def create_large_topic(image: ClusterImage) -> tuple[MetadataRecord, ...]:
     request = CreateTopicsRequest(topics=[NewTopic(name="large", partitions=1_000)])
     defaults = create.TopicDefaults()
-    return create.create_topics(image, request, topic_ids=[b"L" * 16], defaults=defaults).records
+    return create.create_topics(image, request, chosen_ids=[b"L" * 16], defaults=defaults).records
 
 
 def timed(

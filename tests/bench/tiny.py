@@ -14,23 +14,25 @@ from tests.bench.peers.streamkeep import Streamkeep
 SIZES = {
     "authorizer": ("", {"TURNS": {1: 20, 2_000: 4}}),
     "blocking": ("--rounds 1 --records 2000", {}),
-    "compaction": ("1", {"UPDATES": 20_000, "KEYS": 100, "REST_S": 0.5}),
+    "compaction": ("1", {"UPDATES": 20_000, "KEYS": 100, "REST_S": 2}),
     "console": ("", {"TOPICS": 100, "GROUPS": 10, "ROUNDS": 1}),
     "fleet": ("--rates 100 --seconds 1 --peers none", {"WARM_S": 1}),
     "groups": (
         "--without-kafka",
         {"ROUNDS": 1, "COMMIT_S": 0.2, "RECORDS": 20_000, "IDLE_GROUPS": 1, "IDLE_S": 0.1},
     ),
-    "lockstep": ("--rounds 1 --peers none", {}),
-    "metadata_rate": ("0.2", {}),
-    "metadata_scale": ("100 10", {}),
+    "lockstep": ("--rounds 1 --peers none", {"PARTITIONS": 32, "REQUESTS": {1: 6, 32: 6}}),
+    "metadata_rate": ("1", {}),
+    "metadata_scale": ("100 10", {"RECORDS": 20}),
     "pipes": ("--rounds 1 --lines 1000 --peers none", {"NODES": 1}),
-    "scale.__main__": ("--size 0.002", {}),
+    "scale.__main__": ("--size 0.002 groups", {}),
     "tables": ("--rounds 1", {"LARGE_BYTES": 1}),
     "tls": ("--brokers 1 --rounds 1 --records 2000", {}),
 }
 """For each module, its arguments, and the constants that are replaced."""
 NAMES = ("records", *SIZES)
+COSTLY = ("fleet", "groups")
+"""Even so, these take too much CPU time for CI."""
 
 
 def records(folder):

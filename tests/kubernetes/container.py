@@ -86,6 +86,7 @@ def _use(said: str) -> None:
     from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 
     assert "the cluster is open" in said and "is ignored" not in said
+    assert "The schema registry is at" in said, said
     used: set[int] = set()
     _publish(9092, used)
     assert _run_readme("with_kafka.py") == "b'hello'\n", "one port is enough for Kafka's clients"

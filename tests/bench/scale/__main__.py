@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import math
 import resource
 import sys
 
@@ -48,7 +49,7 @@ def compare(name, size):
     counts = usual, usual * (4 if name == "brokers" else 10)
     small, large = (asyncio.run(measure(name, each, size)) for each in counts)
     print(f"\n{title:52}{counts[0]:>10,}{counts[1]:>10,}{'ratio':>8}")
-    ratios = {row: large[row] / small[row] for row in small}
+    ratios = {row: large[row] / small[row] if small[row] else math.inf for row in small}
     for row, ratio in ratios.items():
         verdict = "   MISSED" * (ratio > TARGET)
         print(f"  {row:50}{small[row]:>10.2f}{large[row]:>10.2f}{ratio:>8.1f}{verdict}", flush=True)
