@@ -193,6 +193,15 @@ def test_a_cluster_on_another_address_has_its_topics_and_a_registry_that_command
     assert not is_running(registry.pid)
 
 
+def test_a_dry_run_shows_what_the_topics_file_would_change_and_creates_nothing(bare: Streamctl) -> None:
+    assert "needs --topics" in " ".join(bare(*START, "--dry-run", expect=2).err.split())
+    (topics := bare.home / "topics.toml").write_text("[topics.orders]\npartitions = 2")
+    started = bare.process(*START, "--topics", str(topics), "--dry-run", "--detach")
+    assert "Would create topic 'orders'" in started.err
+    assert bare("topic", "list", "-o", "json").json == []
+    bare("dev", "stop")
+
+
 def test_a_topics_file_that_the_cluster_refuses_leaves_nothing_running(bare: Streamctl) -> None:
     (topics := bare.home / "topics.toml").write_text("[topics.orders]\nreplication_factor = 3")
     assert "topic 'orders'" in bare.process(*START, "--topics", str(topics), "--detach", expect=1).err

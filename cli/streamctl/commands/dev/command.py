@@ -56,6 +56,11 @@ _START_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         help="Create and update the topics in this file, as `topic apply` does.",
     ),
     _option(
+        "--dry-run",
+        is_flag=True,
+        help="Start the cluster, but only show what the file of --topics would change in it.",
+    ),
+    _option(
         "--port-base",
         type=_PORT,
         help="Port of the first coordinator; the others use the next ports, and brokers start 100 "
@@ -164,12 +169,14 @@ def start(invocation: Invocation, /, *, data_dir: Path | None, detach: bool, **o
         from streamctl.commands.topic.topics_file import read_topics
 
         topics = read_topics(options["topics"])
+    elif options["dry_run"]:
+        raise click.UsageError("--dry-run shows what a topics file would change, so it needs --topics")
     store = ClusterStore((data_dir or default_data_dir()).absolute())
     plan = _plan(store, options)
     registry = RegistryChoice(
         options["registry_port"], options["no_registry"], has_port_base=options["port_base"] is not None
     )
-    extras = shell.Extras(plan.brokers[0].hosts, registry, topics, options["console"])
+    extras = shell.Extras(plan.brokers[0].hosts, registry, topics, options["console"], options["dry_run"])
     running = shell.run_detached if detach else shell.run_attached
     run(running(invocation, Supervisor(plan, store, random.SystemRandom()), store, extras))
 

@@ -133,6 +133,7 @@ class Extras:
     registry: RegistryChoice = field(default_factory=lambda: RegistryChoice(is_off=True))
     topics: Mapping[str, NewTopic] = field(default_factory=dict)
     console: bool = False
+    only_shows_topic_changes: bool = False
 
 
 async def run_detached(
@@ -208,7 +209,7 @@ async def _start(
         try:
             if not is_new:
                 await upgrade(supervisor.coordinators, admin_options(store.data_dir))
-            topics = await _apply(supervisor, store, extras.topics) if extras.topics else []
+            topics = await _apply(supervisor, store, extras) if extras.topics else []
             registry = await start_registry(supervisor, store, extras.registry, extras.hosts)
         except BaseException:
             await supervisor.stop()
@@ -222,15 +223,15 @@ async def _start(
     return announce
 
 
-async def _apply(supervisor: Supervisor, store: ClusterStore, topics: Mapping[str, NewTopic]) -> list[str]:
+async def _apply(supervisor: Supervisor, store: ClusterStore, extras: Extras) -> list[str]:
     from streamctl.cluster import Cluster
     from streamctl.commands.topic.applying import apply_topics
     from streamkeep import Admin, Client, Tls
 
-    admin = admin_options(store.data_dir)
+    admin, dry_run = admin_options(store.data_dir), extras.only_shows_topic_changes
     async with Client(supervisor.coordinators, tls=Tls(**admin) if admin else None) as client:
-        applied = await apply_topics(Cluster(client, Admin(client), note), topics, dry_run=False)
-    return [each.sentence(dry_run=False) for each in applied if each.action != "unchanged"]
+        applied = await apply_topics(Cluster(client, Admin(client), note), extras.topics, dry_run=dry_run)
+    return [each.sentence(dry_run=dry_run) for each in applied if each.action != "unchanged"]
 
 
 def _announce(
