@@ -12,14 +12,20 @@ uv=$root/.venv/bin/uv python=$root/.venv/bin/python
 version=$("$python" -c 'import sys, tomllib; print(tomllib.load(sys.stdin.buffer)["project"]["version"])' <"$root/pyproject.toml")
 
 cat >program.py <<'END'
+import json
 import sys
+import urllib.request
 
 import streamkeep
 from streamkeep.blocking import Consumer, Producer
 from streamkeep.testing import Cluster
 
 assert streamkeep.__file__.startswith(sys.prefix), streamkeep.__file__
-with Cluster(processes=True) as cluster:
+with Cluster(processes=True, registry=True) as cluster:
+    for kind, text in {"AVRO": '"string"', "JSON": "{}", "PROTOBUF": 'syntax = "proto3"; message M {}'}.items():
+        body = json.dumps({"schemaType": kind, "schema": text}).encode()
+        url, headers = f"{cluster.registry_url}/subjects/{kind}/versions", {"Content-Type": "application/json"}
+        assert json.load(urllib.request.urlopen(urllib.request.Request(url, body, headers)))["id"]
     cluster.create_topic("events", partitions=1)
     with Producer(cluster.bootstrap) as producer:
         producer.send_and_wait("events", b"hello")
@@ -30,7 +36,7 @@ END
 
 check() { # NAME URL
   "$uv" venv --quiet --python "$python" "$1"
-  "$uv" pip install --quiet --python "$1/bin/python" "streamkeep[cli,server] @ $2"
+  "$uv" pip install --quiet --python "$1/bin/python" "streamkeep[cli,server,registry-server] @ $2"
   "$1/bin/streamctl" version | grep -F "$version"
   "$1/bin/python" program.py
   # The hint for a missing extra names what was installed.

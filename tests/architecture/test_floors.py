@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import tomllib
+from importlib.metadata import packages_distributions
 
+import streamkeep.registry
 import streamkeep_pytest.plugin
 from tests.support.source import ROOT
 
@@ -46,3 +48,12 @@ def test_the_extra_all_has_every_other_but_rocksdb() -> None:
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
     named = {name for need in extras["all"] for name in need.partition("[")[2].rstrip("]").split(",")}
     assert named == extras.keys() - {"all", "rocksdb"}
+
+
+def test_the_registry_looks_only_for_libraries_that_its_extra_installs(monkeypatch) -> None:
+    """The development environment has more, so no other test notices."""
+    extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    needs = {re.match(r"[\w-]+", need)[0] for need in extras["registry-server"]}
+    providers = packages_distributions()
+    monkeypatch.setattr(streamkeep.registry, "find_spec", lambda name: needs.intersection(providers[name]))
+    assert streamkeep.registry.is_installed()

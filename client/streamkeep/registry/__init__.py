@@ -12,4 +12,4 @@ __all__ = ["is_installed"]
 
 def is_installed() -> bool:
     """Return whether the libraries of the extra `registry-server` are present."""
-    return all(map(find_spec, ("avro", "fastavro", "grpc_tools", "jsonschema", "uvicorn")))
+    return all(map(find_spec, ("fastavro", "grpc_tools", "jsonschema", "uvicorn")))
