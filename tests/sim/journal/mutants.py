@@ -3,7 +3,6 @@
 from functools import partial
 from unittest.mock import patch
 
-from streamkeep_broker.log.directories import journal_setup
 from streamkeep_broker.log.directories.journal_writer import Journal
 from streamkeep_broker.log.journal import format as journal_format
 from streamkeep_broker.log.journal import replay, ring
@@ -78,10 +77,8 @@ def truncate_after_replay():
 
 
 def keep_the_floor():
-    def replay_journal(*arguments, **options):
-        return replay.replay_journal(*arguments, **options)._replace(floors={})
-
-    return patch.object(journal_setup, "replay_journal", replay_journal)
+    rightly = replay.Replayed
+    return patch.object(replay, "Replayed", lambda floors, *rest: rightly({}, *rest))
 
 
 def call_any_damage_torn():

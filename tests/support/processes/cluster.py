@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
@@ -56,7 +57,9 @@ class Cluster:
             )
             for number in range(1, coordinators + 1)
         }
-        broker_flags = {"journal-bytes": "1MiB", **(broker_flags or {})}
+        # Tests start too many brokers to fill a journal of the default size for each. Benchmarks keep it.
+        small = {"journal-bytes": "1MiB"} if "PYTEST_CURRENT_TEST" in os.environ else {}
+        broker_flags = {**small, **(broker_flags or {})}
         self.brokers = {
             number: self._server(
                 "broker", number, "data-dirs", broker_flags, faults=disk_faults or links is not None
